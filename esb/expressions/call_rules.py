@@ -22,13 +22,12 @@ def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
     if not node.arguments:
         return node
     function, (first, *rest) = known[node.name], node.arguments
-    span: dict[str, Any] = {"start": first.start, "end": first.end}
+    span: dict[str, Any] = {"start": first.start, "end": first.end, "rules": first.rules}
     if function.argument_types[:1] == ("optional_type",):
         first = as_optional(first)
     elif function.call is text_parts.is_blank:
-        first = Macro(
-            name="default", operand=first, arguments=(Constant(value=None, type="null_type", **span),), **span
-        )
+        null = Constant(value=None, type="null_type", start=first.start, end=first.end)
+        first = Macro(name="default", operand=first, arguments=(null,), **{**span, "rules": None})
     elif function.call in _ENCODERS and _is_digest(first, known):
         first = Call(name="unhex", arguments=(first,), type="bytes", **span)
     elif function.call is text_functions.contains and rest[0].type == "list":
@@ -41,7 +40,7 @@ def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
 def as_optional(node: Any) -> Any:
     """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
     if isinstance(node, Call) and node.name in ("first", "last", "minBy", "maxBy"):
-        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type")
+        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type", rules=node.rules)
     return node
 
 

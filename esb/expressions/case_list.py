@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.evaluation_trace import LeafResult, leaves_of
+from esb.expressions.operator_types import is_text_cast
+from esb.expressions.operators import Meter
 from esb.expressions.program import Program
-from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_same_expression, path_of
+from esb.expressions.spellings import is_number, number_in
+from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_new, is_same_expression, path_of
 from esb.expressions.tree_access import refuse_repeated
-from esb.expressions.values import NUMBERS
+from esb.expressions.value_codegen import rule_of
+from esb.expressions.value_comparisons import equal_values, truth_of
 from esb.message.element_text import operand_text
+from esb.message.value_rules import has_no_value, key_of
 
 _MIN_LOOKUP_CASES: Final = 3
 """Fewer consecutive comparisons are evaluated one by one."""
@@ -38,20 +43,51 @@ class Choice(Struct, frozen=True, eq=False):
         return self.cases[0] if self.cases else None
 
 
-class LiteralLookup(Struct, frozen=True):
+class LiteralLookup:
     """Consecutive `cases` that compare the value of `program` with literals. `cases_by_literal` has the true ones."""
 
-    cases: Sequence[int]
-    program: Program
-    cases_by_literal: Mapping[Any, tuple[int, ...]]
+    def __init__(self, cases: Sequence[int], program: Program, cases_by_literal: Mapping[Any, tuple[int, ...]]) -> None:
+        self.cases = cases
+        self.program = program
+        self.cases_by_literal = cases_by_literal
+        self._quick = cases_by_literal
+        self._find: Callable[[Any, Any], tuple[int, ...]] = self._by_letters
+        self._spellings: dict[str, list[Any]] = {}
+        subject = program.tree
+        if subject.rules is not None and not is_text_cast(subject):
+            self._find = rule_of(subject).choose("equality", self._by_letters, self._by_value)
+            for literal in cases_by_literal:
+                self._spellings.setdefault(_loose_key(literal), []).append(literal)
+        if is_new(subject):
+            self._quick = {
+                literals[0]: cases_by_literal[literals[0]]
+                for literals in self._spellings.values()
+                if len(literals) == 1
+            }
 
-    def matching_cases(self, value: Any) -> tuple[int, ...]:
+    def matching_cases(self, scope: Mapping[str, Any], value: Any) -> tuple[int, ...]:
         """The cases that are true for a value of the program, in order."""
-        if type(value) is dict:
-            value = operand_text(value)
-        if type(value) is str or (isinstance(value, NUMBERS) and type(value) is not bool):
-            return self.cases_by_literal.get(value, ())
-        return ()
+        if (type(value) is str or type(value) is int) and (found := self._quick.get(value)) is not None:
+            return found
+        return self._find(scope, operand_text(value))
+
+    def _by_letters(self, _scope: Any, value: Any) -> tuple[int, ...]:
+        return self.cases_by_literal.get(value, ()) if type(value) is str or is_number(value) else ()
+
+    def _by_value(self, scope: Any, value: Any) -> tuple[int, ...]:
+        number = number_in(scope, value) if type(value) is str else None
+        keys = {_loose_key(value), _loose_key(value if number is None else number)}
+        literals = [literal for key in keys for literal in self._spellings.get(key, ())]
+        equal = [literal for literal in literals if equal_values(scope, value, literal, Meter(0))]
+        return tuple(sorted({case for literal in equal for case in self.cases_by_literal[literal]}))
+
+
+def _loose_key(value: Any) -> str:
+    """A key that all equal values share. Unequal ones may share it too: `007` and `7`."""
+    if type(value) is str and not value[:1].isalpha():
+        number = number_in(None, value.replace(",", "."))
+        value = value if number is None else number
+    return key_of(value).lower()
 
 
 class SingleCase(Struct, frozen=True):
@@ -65,7 +101,7 @@ class SingleCase(Struct, frozen=True):
         """Whether the case is true for this value. Raises ExpressionError when the value is neither true nor false."""
         if value is True or value is False or self.program is None:
             return bool(value)
-        if type(text := operand_text(value)) is bool:
+        if type(text := truth_of(value) if is_new(self.program.tree) else operand_text(value)) is bool:
             return text
         raise self.program.not_bool(value)
 
@@ -105,7 +141,7 @@ class Cases:
                     value = step.program.evaluate(scope)
                     if type(value) is list:
                         refuse_repeated(scope, value, path_of(step.program.tree) or "VALUE", step.cases_by_literal)
-                    cases = step.matching_cases(value)
+                    cases = step.matching_cases(scope, value)
                 else:
                     value = True if step.program is None else step.program.evaluate(scope)
                     if step.first_bit is not None:
@@ -172,9 +208,7 @@ def _plan_steps(programs: Sequence[Program | None], bits: Sequence[int | None]) 
             end += 1
         if end - start < _MIN_LOOKUP_CASES:
             program, bit = programs[start], bits[start]
-            plan.append(
-                SingleCase((start,), program if program is None or bit is None else program.recording(bit), bit)
-            )
+            plan.append(SingleCase((start,), None if program is None else program.as_condition(bit), bit))
             start += 1
             continue
         plan.append(_literal_lookup(programs, compared[start:end], start))
@@ -195,7 +229,13 @@ def _literal_lookup(programs: Sequence[Program | None], compared: Sequence[Any],
 
 
 def literal_comparison(tree: Any) -> tuple[Any, tuple[Any, ...]] | None:
-    """Returns the subject X and its literals for `X == "a"`, `X in ["a", "b"]`, and || of these with the same X."""
+    """Returns the subject X and its literals for `X == "a"`, `X in ["a", "b"]`, and || of these with the same X. In
+    format 2 `X == ""` is none: it is true for an absent field too."""
+    found = _literal_comparison(tree)
+    return None if found is None or (is_new(tree) and any(map(has_no_value, found[1]))) else found
+
+
+def _literal_comparison(tree: Any) -> tuple[Any, tuple[Any, ...]] | None:
     match tree:
         case Call(name="==", arguments=(Constant(value=value), subject)) if _is_lookup_key(value):
             return None if isinstance(subject, Constant) else (subject, (value,))

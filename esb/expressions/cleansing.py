@@ -52,7 +52,7 @@ def squeeze(value: Any) -> str:
 
 def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
     """`decimal(x)`, or `decimal(text, ",")` for a text with a decimal comma."""
-    if decimal_mark is None:
+    if decimal_mark is None or (type(value) is not str and decimal_mark in (",", ".")):
         return to_decimal(value)
     text = _require_text("decimal", value).strip()
     if decimal_mark not in (",", "."):

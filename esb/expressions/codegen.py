@@ -12,15 +12,24 @@ from contextlib import contextmanager
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.errors import BudgetExceeded, StepTimeout
-from esb.expressions import conversion_codegen, operators, repetitions
+from esb.errors import BudgetExceeded, ExpressionError, StepTimeout
+from esb.expressions import (
+    call_codegen,
+    comparison_codegen,
+    conversion_codegen,
+    operators,
+    presence_codegen,
+    repetitions,
+    value_codegen,
+)
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions import tree_access as access
-from esb.expressions.comparison_codegen import compile_comparison
+from esb.expressions.argument_conversion import call_converted
 from esb.expressions.evaluation_trace import leaves_of
-from esb.expressions.functions import Function, size
-from esb.expressions.list_functions import reverse
+from esb.expressions.functions import Function
 from esb.expressions.macro_codegen import compile_macro
+from esb.expressions.no_value import NoValue, has_no_text, none_if_absent
+from esb.expressions.operator_types import is_cel_arithmetic
 from esb.expressions.syntax_tree import (
     Call,
     Constant,
@@ -32,29 +41,45 @@ from esb.expressions.syntax_tree import (
     Name,
     Select,
     Ternary,
+    is_new,
+    path_of,
 )
+from esb.expressions.value_arithmetic import CEL_FUNCTIONS, negate_value
+from esb.expressions.value_comparisons import get_item_by_key, truth_of
 from esb.expressions.values import NONE, DoubleLiteral, Optional
 from esb.message.element_text import TEXT_KEY, operand_text
 from esb.message.positions import is_position
+from esb.message.value_rules import has_no_value
 
 CODE_FILE_NAME: Final = "<expression>"
 NEVER_ABSORBED: Final = (BudgetExceeded, StepTimeout, MemoryError)
 """Errors that && and || never absorb."""
 _MAX_BLOCKS: Final = 10
 """Nested blocks in one function. Python allows 20. A deeper part becomes its own function."""
+_OF_FORMAT_2: Final = (
+    call_converted,
+    get_item_by_key,
+    has_no_text,
+    has_no_value,
+    negate_value,
+    none_if_absent,
+    truth_of,
+)
 _NAMESPACE: Final[Mapping[str, Any]] = {
     "__builtins__": {},
     **{function.__name__: function for function in access.FUNCTIONS},
     **{function.__name__: function for function in operators.FUNCTIONS},
     **{function.__name__: function for function in repetitions.FUNCTIONS},
     **conversion_codegen.NAMESPACE,
+    **{function.__name__: function for function in _OF_FORMAT_2},
     "Meter": operators.Meter,
+    "ExpressionError": ExpressionError,
+    "NoValue": NoValue,
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
     "operand_text": operand_text,
     "NEVER_ABSORBED": NEVER_ABSORBED,
 }
-_ARITHMETIC_FUNCTIONS: Final = {"+": "add", "-": "subtract", "*": "multiply", "/": "divide", "%": "modulo"}
 
 
 class Line:
@@ -83,7 +108,10 @@ class ExpressionCompiler:
         self.body_fields: frozenset[str] = frozenset()
         self.missing_depth: int | None = None
         """The loop depth of the `default()` or `optional()` whose operand is being generated."""
-        self._compared_sizes: dict[int, int] = {}
+        self.is_condition = False
+        self.deciding: frozenset[int] = frozenset()
+        self.exact_optionals: set[int] = set()
+        self.compared_sizes: dict[int, int] = {}
         self.scope = "s"
         self.loop_depth = 0
         self.uses_meter = False
@@ -108,9 +136,13 @@ class ExpressionCompiler:
             self._lines.insert(0, Line(" b = 0"))
         return self.module_source()
 
+    def treat_as_condition(self, tree: Any) -> None:
+        """Lets a test that is false for lack of a value raise MissingField, where that has the same effect."""
+        self.is_condition, self.deciding = True, value_codegen.deciding_tests(tree)
+
     def _begin(self, tree: Any) -> None:
         self.body_fields = frozenset(repeated.body_fields(tree))
-        self._compared_sizes = dict(repeated.compared_sizes(tree))
+        self.compared_sizes = dict(repeated.compared_sizes(tree))
 
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""
@@ -229,10 +261,9 @@ class ExpressionCompiler:
                 return self._constant(node.value)
             case Name():
                 return self._name(node)
-            case Select():
-                return self._select(node)
-            case Index():
-                return self._index(node)
+            case Select() | Index():
+                found = self._select(node) if isinstance(node, Select) else self._index(node)
+                return presence_codegen.only_with_value(self, node, found) if node.type == "optional_type" else found
             case Call():
                 return self._call(node)
             case ListLiteral():
@@ -296,7 +327,9 @@ class ExpressionCompiler:
 
     def _select(self, node: Select) -> str:
         if node.optional:
-            found = self.assign(f"get_optional_field({self.owner(node)}, {node.field!r})", node)
+            found = self.assign(
+                f"get_optional_field({self._optional_owner(node, self.owner(node))}, {node.field!r})", node
+            )
             repeated.refuse_several(self, node.operand, repr(node.field), f"{found} is NONE")
             return found
         if node.field == TEXT_KEY:
@@ -313,6 +346,10 @@ class ExpressionCompiler:
         start = f"s[{base.name!r}]" if whole else self.named(base)
         return self.assign(start + "".join(fields), node, "" if whole else start)
 
+    def _optional_owner(self, node: Select | Index, owner: str) -> str:
+        """Null and an empty element lack every field."""
+        return f"NONE if has_no_value({owner}) else {owner}" if is_new(node) else owner
+
     def _index(self, node: Index) -> str:
         if node.index.type in ("int", "uint") and repeated.can_repeat(self, node.operand):
             operand, index = repeated.listed(self, node.operand, kind="index"), self.scalar(node.index)
@@ -321,7 +358,7 @@ class ExpressionCompiler:
             if node.index.type == "dyn":
                 operand = repeated.listed_name(self, node.operand, operand, f"type({index}) is int", kind="index")
         if node.optional:
-            found = self.assign(f"get_optional_item({operand}, {index})", node)
+            found = self.assign(f"get_optional_item({self._optional_owner(node, operand)}, {index})", node)
             repeated.refuse_several(self, node.operand, index, f"{found} is NONE")
             return found
         if isinstance(node.index, Constant) and type(node.index.value) is int and node.index.value >= 0:
@@ -330,6 +367,8 @@ class ExpressionCompiler:
         if isinstance(node.index, Constant) and type(node.index.value) is str:
             is_there = f"type({operand}) is dict and {index} in {operand}"
             return self.assign(f"{operand}[{index}] if {is_there} else get_item({operand}, {index})", node, operand)
+        if is_new(node.index) and node.operand.type != "optional_type" and path_of(node.operand) != "header":
+            return self.assign(f"get_item_by_key({self.scope}, {operand}, {index})", node, operand)
         return self.assign(f"get_item({operand}, {index})", node, operand)
 
     def _list(self, node: ListLiteral) -> str:
@@ -347,48 +386,24 @@ class ExpressionCompiler:
         return self.assign(f"build_map(({entries}), {self.constant(frozenset(node.optional))})", node)
 
     def _call(self, node: Call) -> str:
-        if node.name in _ARITHMETIC_FUNCTIONS:
+        if node.name in CEL_FUNCTIONS:
             return self._arithmetic(node)
         if node.name == "!":
             return f"(not {self.condition(node.arguments[0])})"
+        if node.name == "-_" and is_new(node) and not is_cel_arithmetic(node):
+            return self.assign(f"negate_value({self.scope}, {self.scalar(node.arguments[0])})", node)
         if node.name == "-_":
             return self.assign(f"negate({self.scalar(node.arguments[0], exact=True)})", node)
-        compared = compile_comparison(self, node)
-        if compared is not None:
-            return compared
-        function = self._functions.get(node.name)
-        if function is not None and (converted := conversion_codegen.compile_conversion(self, node, function)):
-            return converted
-        arguments = [self._argument(node, function, index) for index in range(len(node.arguments))]
-        if function is None or not function.accepts_count(len(arguments)):
-            return self.assign(f"raise_unknown_function({node.name!r})", node)
-        if function.wants_meter:
-            arguments.insert(0, self.meter())
-        if function.wants_scope or function.call_in_scope is not None:
-            arguments.insert(0, self.scope)
-        called = f"{self.constant(function.call_in_scope or function.call)}({', '.join(arguments)})"
-        return self.assign(f"{self.meter()}.charge_size({called})" if function.counts_size else called, node)
-
-    def _argument(self, node: Call, function: Function | None, index: int) -> str:
-        argument = node.arguments[index]
-        if function is None:
-            return self.atom(argument)
-        if function.call in (size, reverse):  # both also take a text
-            return repeated.listed(self, argument, kind="size", compared_with=self._compared_sizes.get(id(node)))
-        if function.wants_list(index, len(node.arguments)) and repeated.can_repeat(self, argument):
-            return repeated.listed(self, argument, kind="list")
-        return (
-            self.scalar(argument, exact=function.exact_literals)
-            if function.wants_scalar(index)
-            else self.atom(argument)
-        )
+        if node.name in value_codegen.COMPARISONS:
+            return (comparison_codegen if node.rules is None else value_codegen).compile_comparison(self, node)
+        return call_codegen.compile_call(self, node, self._functions.get(node.name))
 
     def _arithmetic(self, node: Call) -> str:
         if node.name == "+" and "list" in (argument.type for argument in node.arguments):
             left, right = (repeated.listed(self, argument, kind="list") for argument in node.arguments)
         else:
             left, right = (self.scalar(argument, exact=True) for argument in node.arguments)
-        made = f"{_ARITHMETIC_FUNCTIONS[node.name]}({left}, {right})"
+        made = value_codegen.compile_calculation(self, node, left, right)
         sized = self.loop_depth and node.name == "+" and node.type in ("dyn", "string", "bytes", "list")
         return self.assign(f"{self.meter()}.charge_size({made})" if sized else made, node)
 
@@ -396,12 +411,11 @@ class ExpressionCompiler:
 
     def condition(self, node: Any) -> str:
         """Returns a name for a value that is checked to be true or false."""
-        text = self.value(node)
         if node.type == "bool":
-            return self._record_leaf(node, text)
-        name = self.assign(text, None)
+            return self._record_leaf(node, self.value(node))
+        name = self.assign(value_codegen.truth_operand(self, node), None)
         with self.indented(f"if {name} is not True and {name} is not False:"):
-            self.add_line(f"{name} = require_bool({name})", node)
+            self.add_line(f"{name} = require_bool({f'truth_of({name})' if is_new(node) else name})", node)
         return self._record_leaf(node, name)
 
     def _record_leaf(self, node: Any, text: str) -> str:

@@ -32,11 +32,9 @@ class Compiler(Protocol):
 
     def constant(self, value: Any) -> str: ...
 
-    def assign(self, text: str, node: Any, base: str = "") -> str: ...
 
-
-def compile_conversion(compiler: Compiler, node: Call, function: Function) -> str | None:
-    """Returns the value of a conversion that has a fast path, or None for any other call."""
+def compile_conversion(compiler: Compiler, node: Call, function: Function) -> tuple[str, str] | None:
+    """Returns the code of a conversion that has a fast path, and that of its argument. None for any other call."""
     call = function.call_in_scope or function.call
     if call not in (to_int, decimal_of_file) or len(node.arguments) != 1:
         return None
@@ -49,6 +47,5 @@ def compile_conversion(compiler: Compiler, node: Call, function: Function) -> st
     else:
         compiler.reads_decimals = True
         short, condition = f"Decimal({name})", f"has_point and is_plain_decimal({name})"
-        scalar = f"{compiler.scope}, {scalar}"
-    general = f"{compiler.constant(call)}({scalar})"
-    return compiler.assign(f"{short} if type({name}) is str and {condition} else {general}", node)
+    general = f"{compiler.constant(call)}({'' if call is to_int else f'{compiler.scope}, '}{scalar})"
+    return f"{short} if type({name}) is str and {condition} else {general}", scalar

@@ -95,7 +95,8 @@ class Environment:
         if row is not None and (known := self._comparisons.get(row[1])) is not None:
             subject, literal = known.arguments
             literal = replace(literal, value=row[2], end=len(text))
-            return replace(known, end=len(text), arguments=(subject, literal)), ()
+            rules = known.rules and replace(known.rules, text=text)
+            return replace(known, end=len(text), arguments=(subject, literal), rules=rules), ()
         tree, findings = self._check_types(text, parse(text))
         _raise_errors(text, findings)
         match tree:

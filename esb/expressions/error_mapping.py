@@ -9,6 +9,7 @@ from typing import Any
 
 from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted
 from esb.expressions.codegen import Line
+from esb.expressions.no_value import NoValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
 from esb.expressions.repetitions import several_messages
 from esb.expressions.suggestions import did_you_mean, is_money
@@ -102,6 +103,8 @@ class ErrorMapper:
             return self._path_error(node, line.base, local, scope, error)
         if isinstance(error, KeyAbsent):
             return self._missing_field(node, error.owner, error.key)
+        if isinstance(error, NoValue):
+            return self._no_value_error(node, error.argument)
         if isinstance(error, TypeMismatch):
             return self._mismatch_error(error, node)
         if isinstance(error, UnreadableValue) and node is not None and is_secret(self._text[node.start : node.end]):
@@ -169,9 +172,15 @@ class ErrorMapper:
             return LazyMissingField(self._text, self._field_offset(node), self._source(node), owner, key)
         return LazyMissingField(self._text, node.start, self._source(node), owner, key)
 
+    def _no_value_error(self, node: Any, argument: int) -> MissingField:
+        part = _operands(node)[min(argument, len(_operands(node)) - 1)]
+        holder = self._source(part)
+        message = f"{holder} has no value; default({holder}, ...) gives one"
+        return MissingField(message, text=self._text, offset=part.start, place=holder)
+
     def _no_fields_error(self, node: Select, owner: Any) -> ExpressionError:
         """The error for a value without fields. Null and an empty text (an empty XML element) lack the field."""
-        if owner is None or owner == "":
+        if owner is None or (type(owner) is str and not owner.strip()):
             return self._missing_field(node, owner, node.field)
         if is_bare_element(owner, node.field):
             return self._missing_field(node, {}, node.field)

@@ -63,6 +63,11 @@ def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
     return number
 
 
+def of_file(call: Callable[..., Any]) -> Callable[..., Any]:
+    """A function of a number that reads a text as `decimal()` does. It takes the scope first."""
+    return lambda scope, value, *more: call(decimal_of_file(scope, value) if type(value) is str else value, *more)
+
+
 def double_of_file(scope: Any, value: Any) -> float:
     """`double(x)`."""
     return float(_read(scope, value, to_double)) if type(value) is str else to_double(value)

@@ -57,6 +57,11 @@ class Function(Struct, frozen=True):
         least = len(self.argument_types) if self.min_arguments < 0 else self.min_arguments
         return count >= least and (self.variadic or count <= len(self.argument_types))
 
+    def accepted_types(self, index: int) -> frozenset[str]:
+        """The types that the argument at `index` may have."""
+        types = self.argument_types
+        return frozenset((types[min(index, len(types) - 1)] if types else "dyn").split("|"))
+
     def wants_list(self, index: int, count: int) -> bool:
         """Whether the argument at `index` of `count` arguments must be a list."""
         accepted = self.argument_types[min(index, len(self.argument_types) - 1)] if self.argument_types else ""
@@ -184,6 +189,11 @@ def _of_list(name: str, call: Callable[..., Any], argument_types: str, result_ty
     return _method(name, call, argument_types, result_type, wants_scope=True, wants_meter=True, **more)
 
 
+def _rounding(name: str, call: Callable[..., Any], result_type: str, *more: str) -> Function:
+    types = (f"string|{_NUMBERS}", *more)
+    return Function(name, call, types, result_type, 1, exact_literals=True, call_in_scope=file_numbers.of_file(call))
+
+
 def _regex(name: str, call: Callable[..., Any], argument_types: str, result_type: str, **more: Any) -> Function:
     return Function(f"regex.{name}", call, tuple(argument_types.split()), result_type, wants_meter=True, **more)
 
@@ -228,12 +238,10 @@ _STANDARD_FUNCTIONS: Final = [
     Function("dyn", lambda value: value, ("dyn",)),
     Function("size", size, (_SIZED,), "int", style="both"),
     Function("matches", texts.matches, ("string", "string"), "bool", style="both"),
-    Function("round", conversions.round_half_up, (f"string|{_NUMBERS}", "int"), "decimal", 1, exact_literals=True),
-    Function(
-        "roundEven", conversions.round_half_even, (f"string|{_NUMBERS}", "int"), "decimal", 1, exact_literals=True
-    ),
-    Function("floor", floor, (f"string|{_NUMBERS}",), "int", exact_literals=True),
-    Function("ceil", ceil, (f"string|{_NUMBERS}",), "int", exact_literals=True),
+    _rounding("round", conversions.round_half_up, "decimal", "int"),
+    _rounding("roundEven", conversions.round_half_even, "decimal", "int"),
+    _rounding("floor", floor, "int"),
+    _rounding("ceil", ceil, "int"),
     Function("math.greatest", greatest, (f"{_NUMBERS}|list",), "dyn", 1, exact_literals=True, variadic=True),
     Function("math.least", least, (f"{_NUMBERS}|list",), "dyn", 1, exact_literals=True, variadic=True),
     Function("optional.of", optional_of, ("dyn",), "optional_type"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
 from functools import reduce
@@ -11,17 +10,17 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError
 from esb.expressions.conversions import to_decimal
-from esb.expressions.file_numbers import cell_number, decimal_of_file
+from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, add, find
+from esb.expressions.spellings import mark_of_scope, numbers_in
 from esb.expressions.values import Optional, describe_value, type_name
 from esb.message.element_text import element_text, operand_text
 
 _NUMBER_TYPES: Final = frozenset(("int", "uint", "double", "decimal"))
-_ORDERED_TYPES: Final = frozenset(("string", "bytes", "bool", "timestamp", "duration"))
-_MAY_BE_NUMBER: Final = re.compile(r"\s*[-+\u2212]?[.,]?\d[\d.,' eE+-]{0,60}\s*")
+_ORDERED_TYPES: Final = frozenset(("string", "bytes", "bool", "timestamp", "day", "duration"))
 
 
-def _items(scope: Any, meter: Meter, value: Any, function: str) -> Sequence[Any]:
+def items_of(scope: Any, meter: Meter, value: Any, function: str) -> Sequence[Any]:
     """Returns the items of a list, and charges a step for each."""
     if not isinstance(value, (list, tuple)):
         raise TypeMismatch(f"{function}()", value)
@@ -39,7 +38,7 @@ def _require_count(value: Any, function: str) -> int:
 
 def total(scope: Any, meter: Meter, value: Any) -> Any:
     """`list.sum()`: exact. Texts are read as `decimal()` reads them. The sum of an empty list is 0."""
-    items = [operand_text(item) for item in _items(scope, meter, value, "sum")]
+    items = [operand_text(item) for item in items_of(scope, meter, value, "sum")]
     kinds = set(map(type_name, items))
     if len(kinds) == 1 and kinds <= {"int", "uint", "duration"}:
         return reduce(add, items)
@@ -60,12 +59,12 @@ def maximum(scope: Any, meter: Meter, *values: Any) -> Any:
 
 
 def _extreme(scope: Any, meter: Meter, values: Sequence[Any], function: str) -> Any:
-    items = [operand_text(item) for item in _items(scope, meter, values[0] if len(values) == 1 else values, function)]
+    items = [operand_text(item) for item in items_of(scope, meter, values[0] if len(values) == 1 else values, function)]
     if not items:
         raise ExpressionError(f"{function}() of an empty list", code="M258")
     choose = min if function == "min" else max
-    keys = _comparable(items, function)
-    if type(items[0]) is str and (numbers := _numbers_in(scope, items)):
+    keys = comparable(items, function)
+    if type(items[0]) is str and (numbers := numbers_in(set(items), mark_of_scope(scope))):
         by_text, by_number = choose(numbers), choose(numbers, key=numbers.__getitem__)
         if numbers[by_text] != numbers[by_number]:
             raise _two_orders(function, f"list.map(x, decimal(x)).{function}()")
@@ -74,7 +73,7 @@ def _extreme(scope: Any, meter: Meter, values: Sequence[Any], function: str) -> 
 
 def sort(scope: Any, meter: Meter, value: Any) -> list[Any]:
     """`list.sort()`: ascending."""
-    items = _items(scope, meter, value, "sort")
+    items = items_of(scope, meter, value, "sort")
     return _sorted(scope, items, items, "sort", as_texts=False)
 
 
@@ -86,15 +85,15 @@ def sort_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: bool) -> l
 
 
 def _sorted(scope: Any, values: Sequence[Any], items: Sequence[Any], function: str, *, as_texts: bool) -> list[Any]:
-    keys = _comparable([operand_text(value) for value in values], function)
+    keys = comparable([operand_text(value) for value in values], function)
     if keys and type(keys[0]) is str and not as_texts:
-        numbers = _numbers_in(scope, keys)
+        numbers = numbers_in(set(keys), mark_of_scope(scope))
         if any(numbers[one] > numbers[other] for one, other in pairwise(sorted(numbers))):
             raise _two_orders(function, "list.sortBy(x, decimal(...))")
     return [items[place] for place in sorted(range(len(keys)), key=keys.__getitem__)]
 
 
-def _comparable(values: list[Any], function: str) -> list[Any]:
+def comparable(values: list[Any], function: str) -> list[Any]:
     """Returns values that Python orders as `<` does. Raises ExpressionError when they have no common order."""
     kinds = {type_name(value): value for value in values}
     if kinds.keys() <= _NUMBER_TYPES:
@@ -103,19 +102,6 @@ def _comparable(values: list[Any], function: str) -> list[Any]:
         return values
     found = " and ".join(map(describe_value, kinds.values()))
     raise ExpressionError(f"{function}() compares only numbers, only texts or only times, not {found}", code="M254")
-
-
-def _numbers_in(scope: Any, texts: Sequence[str]) -> dict[str, Decimal]:
-    """Returns the texts that are numbers, with their values."""
-    has_comma = getattr(scope, "decimal_mark", "") == ","
-    numbers: dict[str, Decimal] = {}
-    for text in filter(_MAY_BE_NUMBER.fullmatch, set(texts)):
-        number = cell_number(text.strip(), "," if has_comma else ".")
-        if number is None:
-            number = cell_number(text.strip(), "." if has_comma else ",")
-        if number is not None:
-            numbers[text] = number
-    return numbers
 
 
 def _two_orders(function: str, as_numbers: str) -> ExpressionError:
@@ -146,7 +132,7 @@ def _refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:
 def distinct(scope: Any, meter: Meter, value: Any) -> list[Any]:
     """`list.distinct()`: the first of all equal items, in the order of the list."""
     first: dict[Hashable, Any] = {}
-    for item in _items(scope, meter, value, "distinct"):
+    for item in items_of(scope, meter, value, "distinct"):
         first.setdefault(_identity(item, meter), item)
     return list(first.values())
 
@@ -169,7 +155,7 @@ def _identity(value: Any, meter: Meter) -> Hashable:
 
 def flatten(scope: Any, meter: Meter, value: Any, depth: Any = 1) -> list[Any]:
     """`list.flatten()`: the items of inner lists in place of these lists, `depth` levels deep."""
-    items = list(_items(scope, meter, value, "flatten"))
+    items = list(items_of(scope, meter, value, "flatten"))
     for _ in range(_require_count(depth, "flatten")):
         if not any(isinstance(item, (list, tuple)) for item in items):
             break
@@ -181,7 +167,7 @@ def flatten(scope: Any, meter: Meter, value: Any, depth: Any = 1) -> list[Any]:
 
 def slice_of(scope: Any, meter: Meter, value: Any, start: Any, end: Any) -> list[Any]:
     """`list.slice(start, end)`: from `start` up to, but without, `end`."""
-    items = value if isinstance(value, (list, tuple)) else _items(scope, meter, value, "slice")
+    items = value if isinstance(value, (list, tuple)) else items_of(scope, meter, value, "slice")
     first, last = _require_count(start, "slice"), _require_count(end, "slice")
     if not first <= last <= len(items):
         raise ExpressionError(f"slice(): there are no items {first} to {last}, the list has {len(items)}", code="M258")
@@ -197,7 +183,7 @@ def reverse(scope: Any, meter: Meter, value: Any) -> str | list[Any]:
         return text[::-1]
     if isinstance(text, Mapping):
         return [value]  # an element that can repeat and came once
-    return list(reversed(_items(scope, meter, value, "reverse")))
+    return list(reversed(items_of(scope, meter, value, "reverse")))
 
 
 def number_range(meter: Meter, count: Any) -> list[int]:

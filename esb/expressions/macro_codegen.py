@@ -1,4 +1,4 @@
-"""Generates macros: loops over lists and maps, and tests for missing fields."""
+"""Generates macros: loops over lists and maps, and names for values."""
 
 from __future__ import annotations
 
@@ -8,21 +8,16 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.macros import FOLDS
-from esb.expressions.syntax_tree import Macro, Name, Select, only_copies
+from esb.expressions.syntax_tree import Macro, only_copies
 
 
-class Compiler(repeated.Compiler, Protocol):
+class Compiler(presence_codegen.Compiler, Protocol):
     """The methods of ExpressionCompiler that macros use."""
 
-    def owner(self, node: Select) -> str: ...
-
     def condition(self, node: Any) -> str: ...
-
-    def assign(self, text: str, node: Any, base: str = "") -> str: ...
-
-    def meter(self) -> str: ...
 
     def raise_stored(self, error: str) -> None: ...
 
@@ -33,11 +28,13 @@ def compile_macro(compiler: Compiler, node: Macro) -> str:
     """Returns the value of a macro."""
     match node.name:
         case "has":
-            return _has(compiler, node)
+            return presence_codegen.compile_has(compiler, node)
         case "default":
-            return _default(compiler, node)
+            return presence_codegen.compile_default(compiler, node)
         case "optional":
-            return _optional(compiler, node)
+            return presence_codegen.compile_optional(compiler, node)
+        case "presence":
+            return presence_codegen.compile_presence(compiler, node)
         case "bind":
             return _bind(compiler, node)
         case "optMap" | "optFlatMap":
@@ -48,57 +45,6 @@ def compile_macro(compiler: Compiler, node: Macro) -> str:
             return _folding_loop(compiler, node)
         case _:
             return _collecting_loop(compiler, node)
-
-
-def _has(compiler: Compiler, node: Macro) -> str:
-    operand = compiler.owner(node.operand)
-    field = repr(node.operand.field)
-    found = compiler.assign(
-        f"{field} in {operand} if type({operand}) is dict else has_field({operand}, {field})", node.operand, operand
-    )
-    repeated.refuse_several(compiler, node.operand.operand, field, f"not {found}")
-    return found
-
-
-def _lookup_value(compiler: Compiler, node: Any) -> str:
-    """The value of an operand that may be missing. An absent header is None here, elsewhere an empty text."""
-    if isinstance(node, Select) and isinstance(node.operand, Name) and node.type == "string" and not node.optional:
-        return compiler.assign(f"s[{node.operand.name!r}].get({node.field!r})", node)
-    outer, compiler.missing_depth = compiler.missing_depth, compiler.loop_depth
-    found = compiler.value(node)
-    compiler.missing_depth = outer
-    return found
-
-
-def _default(compiler: Compiler, node: Macro) -> str:
-    result = compiler.new_name("r")
-    with compiler.guarded() as fails:
-        found = _lookup_value(compiler, node.operand)
-        compiler.add_line(
-            f"{result} = {f'unwrap_optional({found})' if node.operand.type in ('dyn', 'optional_type') else found}"
-        )
-    if fails:
-        with compiler.indented("except Exception as e:"):
-            compiler.add_line("raise_unless_missing(e, s)", node.operand)
-            compiler.add_line(f"{result} = None")
-    with compiler.indented(f"if {result} is None or (type({result}) is dict and operand_text({result}) is None):"):
-        compiler.add_line(f"{result} = {compiler.value(node.arguments[0])}")
-    return result
-
-
-def _optional(compiler: Compiler, node: Macro) -> str:
-    result = compiler.new_name("r")
-    with compiler.guarded() as fails:
-        found = _lookup_value(compiler, node.operand)
-        compiler.add_line(f"{result} = wrap_optional({found})")
-        if isinstance(node.operand, Select) and node.operand.type == "string":
-            with compiler.indented(f"if {result}.value is None:"):
-                compiler.add_line(f"{result} = NONE")
-    if fails:
-        with compiler.indented("except Exception as e:"):
-            compiler.add_line("raise_unless_missing(e, s)", node.operand)
-            compiler.add_line(f"{result} = NONE")
-    return result
 
 
 def _bind(compiler: Compiler, node: Macro) -> str:

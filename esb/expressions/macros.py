@@ -28,6 +28,8 @@ FOLDS: Final = ("reduce", "accumulate")
 _REPLACEABLE: Final = ("transformMapEntry", *FOLDS)
 """The parser leaves these as calls, because a plugin may have a function of that name."""
 _USAGE: Final = {
+    "default": 'default(body.note, "none")',
+    "presence": "presence(body.note)",
     "all": "list.all(x, x > 0)",
     "exists": "list.exists(x, x > 0)",
     "exists_one": "list.exists_one(x, x > 0)",
@@ -84,8 +86,9 @@ def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], e
         if len(arguments) != 1 or not isinstance(arguments[0], Select):
             raise _usage_error(parser, token, "has(body.note)")
         return parser.make_node(Macro, token.start, end, name="has", operand=arguments[0])
-    if name == "default" and len(arguments) == 2:
-        return parser.make_node(Macro, token.start, end, name="default", operand=arguments[0], arguments=arguments[1:])
+    if name == "default" and len(arguments) >= 2:
+        others = arguments[1:] if len(arguments) == 2 else (expand_call(parser, token, arguments[1:], end),)
+        return parser.make_node(Macro, token.start, end, name="default", operand=arguments[0], arguments=others)
     if name == "optional" and len(arguments) == 1:
         return parser.make_node(Macro, token.start, end, name="optional", operand=arguments[0])
     return parser.make_node(Call, token.start, end, name=name, arguments=arguments)
@@ -106,7 +109,11 @@ def expand_unknown_call(text: str, node: Call) -> Macro | None:
     """The macro of a call that is no function, such as `filter(list, x, x > 0)` or `body.note.default("")`."""
     given = node.arguments if node.operand is None else (node.operand, *node.arguments)
     site, token = _CallSite(text, node), Token("name", node.name, node.start, node.end)
-    if node.name not in LOOP_FORMS:
+    if node.name == "presence" and len(given) == 1:
+        made = site.make_node(Macro, node.start, node.end, name="presence", operand=given[0])
+    elif node.name in _USAGE and node.name not in LOOP_FORMS and (node.name == "presence" or len(given) < 2):
+        raise _usage_error(site, token, _USAGE[node.name])
+    elif node.name not in LOOP_FORMS:
         made = expand_call(site, token, given, node.end)
     elif given:
         made = _expand_loop(site, given[0], token, given[1:], node.end)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from esb.expressions.suggestions import is_money
-from esb.expressions.syntax_tree import Constant
+from esb.expressions.syntax_tree import Call, Constant, Macro, Name, Select, Ternary, is_new
 from esb.expressions.values import TYPE_DESCRIPTIONS
 
 NUMERIC: Final = frozenset(("int", "uint", "double", "decimal"))
@@ -25,6 +25,10 @@ _TIME_RESULTS: Final[Mapping[tuple[str, str, str], str]] = {
     ("-", "day", "timestamp"): "duration",
     ("-", "timestamp", "day"): "duration",
 }
+_CALCULATIONS: Final = frozenset(("+", "-", "*", "/", "%", "-_"))
+_NUMBER_FUNCTIONS: Final = frozenset(
+    ("sum", "avg", "math.greatest", "math.least", "math.abs", "math.round", "math.trunc")
+)
 CONVERSION_FUNCTIONS: Final = {
     "int": "int",
     "uint": "uint",
@@ -37,6 +41,8 @@ CONVERSION_FUNCTIONS: Final = {
 def result_type(operator: str, left: Any, right: Any) -> str | None:
     """Returns the type of `left operator right`, or None when the types do not fit."""
     one, other = left.type, right.type
+    if (is_new(left) or is_new(right)) and (kind := _type_by_value(operator, left, right)) is not None:
+        return kind
     if operator in ("==", "!="):
         return "bool" if _comparable(left, right) or "null_type" in (one, other) else None
     if operator in ("<", "<=", ">", ">="):
@@ -44,6 +50,72 @@ def result_type(operator: str, left: Any, right: Any) -> str | None:
     if operator == "in":
         return "bool" if other in ("list", "map", "dyn") else None
     return _arithmetic_type(operator, left, right)
+
+
+def _type_by_value(operator: str, left: Any, right: Any) -> str | None:
+    """The result type where format 2 allows more than CEL, or gives another type; else None."""
+    kinds = {"dyn" if _is_read_text(side) else side.type for side in (left, right)}
+    if operator in ("==", "!=", "<", "<=", ">", ">="):
+        is_time = kinds <= {"day", "timestamp", "string"}
+        return (
+            "bool"
+            if is_time or kinds <= NUMERIC or ("dyn" in kinds and kinds <= {"dyn", *NUMERIC, *_ORDERED})
+            else None
+        )
+    if operator == "+" and "string" in (left.type, right.type):
+        return "string" if "day" in kinds else None
+    if operator == "in" or not kinds <= {"dyn", *NUMERIC} or _are_cel_numbers(left, right):
+        return None
+    if "decimal" in kinds or "double" in kinds or operator == "/":
+        return "decimal"
+    return "int" if kinds == {"int"} else "dyn"
+
+
+def _is_read_text(node: Any) -> bool:
+    """Whether a part is a text that may spell another value. `string(x)` asks for the letters."""
+    return node.type == "string" and node.rules is not None and not is_text_cast(node)
+
+
+def is_text_cast(node: Any) -> bool:
+    """Whether a part is written `string(x)`."""
+    return isinstance(node, Call) and node.name == "string"
+
+
+def is_cel_arithmetic(node: Call) -> bool:
+    """Whether a calculation follows CEL in every format: it has only literals, `int(x)`, `uint(x)` and `double(x)`."""
+    return node.rules is None or _are_cel_numbers(*node.arguments)
+
+
+def _are_cel_numbers(*operands: Any) -> bool:
+    return len({part.type for part in operands}) == 1 and all(map(_is_cel_number, operands))
+
+
+def _is_cel_number(node: Any) -> bool:
+    if node.type not in ("int", "uint", "double") or node.rules is None:
+        return node.type in ("int", "uint", "double")
+    is_cast = isinstance(node, Call) and node.name in ("int", "uint", "double")
+    return is_cast or (isinstance(node, Call) and node.name in _CALCULATIONS and is_cel_arithmetic(node))
+
+
+def meaning_of_plus(left: Any, right: Any) -> Literal["numbers", "texts", "unknown"]:
+    """Whether the expression says that `+` adds (also times), or joins texts."""
+    meanings = {_meaning(left), _meaning(right)}
+    return "texts" if "texts" in meanings else "numbers" if "numbers" in meanings else "unknown"
+
+
+def _meaning(node: Any) -> str:
+    match node:
+        case Select(operand=Name(name="header")):
+            return "unknown"
+        case Macro(name="default", operand=first, arguments=(other,)) | Call(name="orValue", arguments=(first, other)):
+            is_digits = isinstance(other, Constant) and type(other.value) is str and other.value[-1:].isdigit()
+            return _meaning(first) if is_digits or _meaning(other) == "unknown" else _meaning(other)
+        case Ternary(yes=one, no=other) | Call(name="+", arguments=(one, other)) if node.type == "dyn":
+            return meaning_of_plus(one, other)
+        case Call(name=name) if name in _CALCULATIONS - {"+"} or name in _NUMBER_FUNCTIONS:
+            return "numbers"
+    is_number = node.type in NUMERIC or node.type in ("timestamp", "day", "duration")
+    return "numbers" if is_number else "texts" if node.type == "string" else "unknown"
 
 
 def _orderable(kind: str) -> bool:

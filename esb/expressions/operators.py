@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_EVEN, Context, Decimal, DecimalException, Inexact, InvalidOperation
 from decimal import Overflow as DecimalOverflow
 from decimal import Underflow as DecimalUnderflow
@@ -309,19 +309,20 @@ def find(container: Mapping[Any, Any], key: Any) -> Any:
     return next((value for known, value in container.items() if known == key and (type(known) is bool) is flag), ABSENT)
 
 
-_ORDER_FUNCTIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {"<": lt, "<=": le, ">": gt, ">=": ge}
+ORDER_FUNCTIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {"<": lt, "<=": le, ">": gt, ">=": ge}
 
 
-def _compare(left: Any, right: Any, operator: str) -> bool:
+def compare(left: Any, right: Any, operator: str) -> bool:
+    """`left < right`, or another operator of order. Raises TypeMismatch."""
     kind, other = type(left), type(right)
     if isinstance(left, NUMBERS) and isinstance(right, NUMBERS) and (kind is bool) is (other is bool):
         if kind is Decimal or other is Decimal:
             left, right = exact_decimals(left, right, operator)
         elif isinstance(left, float) != isinstance(right, float):
             left, right = float(left), float(right)  # as cel-spec compares a whole number with a double
-    elif (kind is not other or kind not in (str, bytes)) and not _are_times(left, right):
+    elif (kind is not other or kind not in (str, bytes, date)) and not _are_times(left, right):
         raise TypeMismatch(operator, left, right)
-    return _ORDER_FUNCTIONS[operator](left, right)
+    return ORDER_FUNCTIONS[operator](left, right)
 
 
 def _are_times(left: Any, right: Any) -> bool:
@@ -332,22 +333,22 @@ def _are_times(left: Any, right: Any) -> bool:
 
 def less(left: Any, right: Any) -> bool:
     """`left < right`."""
-    return _compare(left, right, "<")
+    return compare(left, right, "<")
 
 
 def less_equal(left: Any, right: Any) -> bool:
     """`left <= right`."""
-    return _compare(left, right, "<=")
+    return compare(left, right, "<=")
 
 
 def greater(left: Any, right: Any) -> bool:
     """`left > right`."""
-    return _compare(left, right, ">")
+    return compare(left, right, ">")
 
 
 def greater_equal(left: Any, right: Any) -> bool:
     """`left >= right`."""
-    return _compare(left, right, ">=")
+    return compare(left, right, ">=")
 
 
 FUNCTIONS: Final = (

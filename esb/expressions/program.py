@@ -7,15 +7,18 @@ from functools import lru_cache
 from types import CodeType
 from typing import Any, Final
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, MissingField
 from esb.expressions.codegen import CODE_FILE_NAME, NEVER_ABSORBED, ExpressionCompiler
 from esb.expressions.error_mapping import ErrorMapper
 from esb.expressions.escaping import placeholder_text
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.fields_read import fields_of
 from esb.expressions.functions import Function
-from esb.expressions.syntax_tree import Finding
+from esb.expressions.no_value import is_absent
+from esb.expressions.syntax_tree import Finding, is_new
+from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
+from esb.message.element_text import element_text
 
 EvaluateFunction = Callable[[Mapping[str, Any]], Any]
 
@@ -56,6 +59,7 @@ class Program:
         "_fields",
         "_first_bit",
         "_functions",
+        "_is_condition",
         "_parts",
         "_run",
         "offset",
@@ -67,7 +71,7 @@ class Program:
 
     def __init__(
         self, text: str, tree: Any, functions: Mapping[str, Function], budget: int, offset: int = 0, *,
-        first_bit: int | None = None,
+        first_bit: int | None = None, is_condition: bool = False,
     ) -> None:  # fmt: skip
         self.text: Final = text
         self.tree: Final = tree
@@ -79,6 +83,7 @@ class Program:
         self._error_mapper: ErrorMapper | None = None
         self._fields: frozenset[str] | None = None
         self._first_bit = first_bit
+        self._is_condition = is_condition
         self._run: EvaluateFunction | None = None
         self._parts: dict[int, Program] = {}
 
@@ -105,6 +110,8 @@ class Program:
         if self._run is not None:
             return self._run
         compiler = ExpressionCompiler(self._functions)
+        if self._is_condition:
+            compiler.treat_as_condition(self.tree)
         source = compiler.program_source(self.tree, self._first_bit)
         self._error_mapper, self._run = build_function(source, compiler, self.text, self._budget)
         return self._run
@@ -136,13 +143,26 @@ class Program:
             self._parts[id(node)] = found
         return found
 
-    def recording(self, first_bit: int = 0) -> Program:
-        """The same expression, which evaluates to a pair: its value, and a bit for each leaf that was true. `first_bit`
-        is the number of the first leaf's bit. `deciding_leaves` reads the bits."""
-        return Program(self.text, self.tree, self._functions, self._budget, self.offset, first_bit=first_bit)
+    def as_condition(self, first_bit: int | None = None) -> Program:
+        """The same expression for a caller that must know when it is false only for lack of a value: it raises
+        MissingField then. With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true,
+        numbered from there. `deciding_leaves` reads the bits."""
+        given = (self.text, self.tree, self._functions, self._budget, self.offset)
+        return Program(*given, first_bit=first_bit, is_condition=True)
+
+    def truth(self, scope: Mapping[str, Any]) -> Any:
+        """The value of a condition. In format 2 a field may spell true or false, and is false without a value."""
+        if self.type != "dyn" or not is_new(self.tree):
+            return element_text(self.evaluate(scope))
+        try:
+            return truth_of(self.evaluate(scope))
+        except MissingField as error:
+            if self._is_condition or not is_absent(error):
+                raise
+            return False
 
     def deciding_leaves(self, bits: int) -> tuple[LeafResult, ...]:
-        """The leaves that decided an earlier value, read from its recorded bits (see `recording`)."""
+        """The leaves that decided an earlier value, read from its recorded bits (see `as_condition`)."""
         return deciding_leaves(self, bits)
 
     def trace(self, scope: Mapping[str, Any]) -> Trace:

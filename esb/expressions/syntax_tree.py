@@ -7,6 +7,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 
 from esb.errors import EsbError
+from esb.message.config_format import ConfigFormat
 
 MAX_DEPTH: Final = 120
 """Depth limit of a tree, so that no recursion over it runs out of stack."""
@@ -37,13 +38,27 @@ class ExpressionProblems(EsbError):
         super().__init__(f"{message}; {first.hint}" if first.hint else message)
 
 
+class ValueRules(Struct, frozen=True):
+    """The format whose rules hold for the values of a message, and the text of the whole expression."""
+
+    format: ConfigFormat
+    text: str
+
+
 class Node(Struct, frozen=True, kw_only=True):
-    """A part of the expression: its offsets from `start` to `end`, and its static type ("dyn" when unknown)."""
+    """A part of the expression: its offsets from `start` to `end`, and its static type ("dyn" when unknown). A part
+    that reads a variable has `rules`. One that consists of literals has none, and is plain CEL in every format."""
 
     start: int
     end: int
     depth: int = 1
     type: str = "dyn"
+    rules: ValueRules | None = None
+
+
+def is_new(node: Node) -> bool:
+    """Whether the rules of format 2 hold for this part."""
+    return node.rules is not None and node.rules.format.version >= 2
 
 
 class Constant(Node, frozen=True, kw_only=True):
@@ -169,7 +184,7 @@ def is_same_expression(one: Any, other: Any) -> bool:
     if type(one) is not type(other):
         return False
     if isinstance(one, Node):
-        fields = [name for name in one.__struct_fields__ if name not in ("start", "end", "type")]
+        fields = [name for name in one.__struct_fields__ if name not in ("start", "end", "type", "rules")]
         return all(is_same_expression(getattr(one, name), getattr(other, name)) for name in fields)
     if isinstance(one, tuple):
         return len(one) == len(other) and all(map(is_same_expression, one, other))

@@ -112,7 +112,7 @@ def has_field(operand: Any, field: str) -> bool:
         return field in operand
     if type(operand) is Optional:
         return operand.has_value and has_field(operand.value, field)
-    if operand is None or operand == "":
+    if operand is None or (type(operand) is str and not operand.strip()):
         return False
     if is_bare_element(operand, field):
         return field == TEXT_KEY

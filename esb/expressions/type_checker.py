@@ -29,6 +29,9 @@ from esb.expressions.syntax_tree import (
     Name,
     Select,
     Ternary,
+    ValueRules,
+    children,
+    is_new,
     path_of,
 )
 from esb.expressions.text_functions import compile_pattern
@@ -69,6 +72,8 @@ class TypeChecker:
         self._types = types
         self._container = container
         self._locals: dict[str, str] = {}
+        self._literal_locals: frozenset[str] = frozenset()
+        self._rules = ValueRules(format, text)
         self._loop_depth = 0
 
     def add_finding(self, node: Any, code: str, message: str, hint: str = "") -> None:
@@ -77,7 +82,18 @@ class TypeChecker:
         self.findings.append(Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity))
 
     def check(self, node: Any) -> Any:
-        """Returns the node with types and resolved names."""
+        """Returns the node with types, resolved names and rules."""
+        made = self._typed(node)
+        return replace(made, rules=self._rules) if self._reads_message(made) else made
+
+    def _reads_message(self, node: Any) -> bool:
+        if isinstance(node, Name):
+            return not (node.local and node.name in self._literal_locals)
+        function = self._functions.get(node.name) if isinstance(node, Call) else None
+        is_of_plugin = function is not None and function.variadic and not function.argument_types
+        return is_of_plugin or any(part.rules is not None for part in children(node))
+
+    def _typed(self, node: Any) -> Any:
         match node:
             case Constant(value=value):
                 return replace(node, type=type_name(value))
@@ -245,7 +261,7 @@ class TypeChecker:
         """Checks the types of the arguments. Replaces a conversion of a literal by its result."""
         function = self._functions[node.name]
         for argument, accepted in zip(node.arguments, function.argument_types, strict=False):
-            if not functions.is_accepted(argument.type, accepted):
+            if not functions.is_accepted(argument.type, accepted) and not _is_converted(argument, accepted):
                 source = signatures.source_text(argument, self.text)
                 wanted = functions.describe_types(accepted)
                 message = f"{function.name}() takes {wanted}, and {source} is {signatures.describe_type(argument.type)}"
@@ -302,6 +318,8 @@ class TypeChecker:
     def _unary(self, node: Call) -> Any:
         kind = node.arguments[0].type
         accepted = ("bool", "dyn") if node.name == "!" else ("int", "double", "decimal", "duration", "dyn")
+        if node.name == "-_" and kind == "string" and is_new(node.arguments[0]):
+            kind = "dyn"
         if kind not in accepted:
             self.add_finding(node, "E224", f"{node.name[0]} of {signatures.describe_type(kind)}")
         return replace(node, type="bool" if node.name == "!" else kind)
@@ -338,11 +356,16 @@ class TypeChecker:
         return replace(node, entries=entries, optional=optional, type="map")
 
     @contextmanager
-    def _bound(self, variables: Mapping[str, str]) -> Any:
-        before = self._locals
-        self._locals = {**before, **variables}
+    def _bound(self, variables: Mapping[str, str], *values: Any) -> Any:
+        """`values` are the parts that the variables get their values from."""
+        before = self._locals, self._literal_locals
+        self._locals = {**self._locals, **variables}
+        is_literal = bool(values) and all(value.rules is None for value in values)
+        self._literal_locals = (
+            self._literal_locals.union(variables) if is_literal else self._literal_locals.difference(variables)
+        )
         yield
-        self._locals = before
+        self._locals, self._literal_locals = before
 
     def _macro(self, node: Macro) -> Any:
         operand = self.check(node.operand)
@@ -352,13 +375,15 @@ class TypeChecker:
                 if not isinstance(operand, Select):
                     self.add_finding(node, "E224", "has() looks for a field", "has(body.note)")
                 return replace(made, type="bool")
+            case "presence":
+                return replace(made, type="string")
             case "optional":
                 return replace(made, type="optional_type")
             case "default":
                 other = self.check(node.arguments[0])
                 return replace(made, arguments=(other,), type=operand.type if operand.type == other.type else "dyn")
             case "bind":
-                with self._bound({node.variables[0]: operand.type}):
+                with self._bound({node.variables[0]: operand.type}, operand):
                     body = self.check(node.arguments[0])
                 return replace(made, arguments=(body,), type=body.type)
         return self._loop(made)
@@ -371,7 +396,7 @@ class TypeChecker:
             self.add_finding(node.operand, "E224", f"{node.name} goes over a list or a map, and {found}")
         start = (self.check(node.arguments[0]),) if node.name in FOLDS else ()
         self._loop_depth += 1
-        with self._bound(dict.fromkeys(node.variables, "dyn")):
+        with self._bound(dict.fromkeys(node.variables, "dyn"), node.operand, *start):
             arguments = tuple(self.check(argument) for argument in node.arguments[len(start) :])
         self._loop_depth -= 1
         conditions = arguments if _LOOP_RESULTS[node.name] == "bool" or node.name == "filter" else arguments[:-1]
@@ -383,6 +408,14 @@ class TypeChecker:
             found = signatures.source_text(arguments[-1], self.text)
             self.add_finding(arguments[-1], "E224", f"{node.name} asks for a map, and {found} is not", "write {k: v}")
         return replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
+
+
+def _is_converted(argument: Any, accepted: str) -> bool:
+    """Whether format 2 converts a value of the message to a type that the function takes."""
+    types = set(accepted.split("|"))
+    as_text = "string" in types and (argument.type in signatures.NUMERIC or argument.type == "day")
+    as_number = argument.type in ("string", "decimal") and not types.isdisjoint(signatures.NUMERIC)
+    return is_new(argument) and (as_text or as_number)
 
 
 def _check_pattern(node: Call) -> None:

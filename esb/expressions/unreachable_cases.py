@@ -190,7 +190,7 @@ def _is_number(value: Any) -> bool:
 def _expression_key(part: Any) -> Hashable:
     """Returns a key that is equal for the same expression at different places."""
     if isinstance(part, Node):
-        names = (name for name in part.__struct_fields__ if name not in ("start", "end", "depth", "type"))
+        names = (name for name in part.__struct_fields__ if name not in ("start", "end", "depth", "type", "rules"))
         return (type(part).__name__, *(_expression_key(getattr(part, name)) for name in names))
     if isinstance(part, tuple):
         return tuple(map(_expression_key, part))

@@ -23,6 +23,39 @@ class Difference(Struct, frozen=True):
 DIFFERENCES: Final[Mapping[str, Difference]] = {
     # -- operators
     "division": Difference("Numbers", "`body.total / body.qty` of 10 and 4", "2", "2.5"),
+    "plus": Difference(
+        "Numbers",
+        "`body.Net + body.Freight` of the texts 100 and 19",
+        "`10019`",
+        "`esb check` asks for `decimal()` or `string()`",
+    ),
+    "equality": Difference(
+        "Numbers", '`body.code == 154` for the text `154`; `body.land == "DE"` for ` DE `', "false", "true"
+    ),
+    "order": Difference(
+        "Numbers",
+        "`body.Total > body.Limit` of the texts 1000.00 and 500.00",
+        "false, by their letters",
+        "true, as numbers",
+    ),
+    "lists": Difference(
+        "Numbers",
+        "`sort`, `min`, `max` and `distinct` of texts that are numbers, days or empty",
+        "by their letters, or refused",
+        "by their values; no value comes last, and is never the least",
+    ),
+    "no value in comparisons": Difference(
+        "No value",
+        '`body.reason != ""` for null; `body.ValidTo < today` for an empty element; '
+        '`body.land != "DE"` for an absent field',
+        "true; true; a missing field, which makes a case false",
+        "false; false; true",
+    ),
+    "has": Difference("No value", "`has(body.note)` for null, an empty text or an empty list", "true", "false"),
+    "default": Difference("No value", '`default(body.Discount, "0")` for `<Discount/>`', '`""`', '`"0"`'),
+    "optional": Difference(
+        "No value", "`optional(body.note)` and `body.?note` for null or an empty text", "that value", "no field; none"
+    ),
     # -- keys and tables
     # -- days and times
     # -- maps

@@ -16,6 +16,7 @@ from esb.clock import Clock
 from esb.errors import Problem, ScopeMissing
 from esb.keys import Keys, parse_keys
 from esb.message.config_format import ConfigFormat
+from esb.message.element_text import element_text
 from esb.message.message import Message
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
@@ -32,6 +33,11 @@ class Program(Protocol):
     def evaluate(self, scope: Message | Mapping[str, Any], /) -> Any:
         """Evaluates over a message, or over plain variables where there is no message (`ok`: status, reply)."""
         ...
+
+    def truth(self, scope: Message | Mapping[str, Any], /) -> Any:
+        """Evaluates a condition. In format 2 a field may spell true or false. Over plain variables a test that is false
+        for lack of a value raises MissingField."""
+        return element_text(self.evaluate(scope))
 
     def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
         """Evaluates over a message with the variable `item`. `names` are the keys of the path of its list."""

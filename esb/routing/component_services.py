@@ -83,6 +83,15 @@ class ScopedProgram:
         scope = self._services.scope(given) if isinstance(given, Message) else given
         return self.program.evaluate(scope)
 
+    def truth(self, given: Message | Mapping[str, Any], /) -> Any:
+        if isinstance(given, Message):
+            return self.program.truth(self._services.scope(given))
+        return self._condition.truth(given)
+
+    @cached_property
+    def _condition(self) -> Compiled:
+        return self.program.as_condition()
+
     def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
         return self.program.evaluate(ItemScope(self._services.scope(message), item, ("body", *names, ONE_ITEM)))
 

@@ -14,7 +14,7 @@ from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
 from esb.expressions import TemplateProgram
-from esb.message.element_text import element_text, key_text
+from esb.message.element_text import key_text
 from esb.message.masking import Mask
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_header_table
 from esb.message.tree import copy_tree
@@ -332,7 +332,7 @@ class StepRunner:
 
     def _is_condition_true(self, step: CompiledStep, message: Message) -> bool:
         assert step.condition is not None
-        value = element_text(step.condition.evaluate(self._scope(message)))
+        value = step.condition.truth(self._scope(message))
         if not isinstance(value, bool):
             raise Invalid(f"the if of step {step.name} is {value!r:.40}, not true or false", code="M253")
         return value

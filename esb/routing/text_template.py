@@ -12,7 +12,6 @@ from esb.errors import ExpressionError, MessageError, OptionError
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.escaping import placeholder_text
 from esb.expressions.lexer import tokenize
-from esb.message.element_text import element_text
 from esb.message.message import Message
 from esb.plugin.context import TextFormat, ValueWriter
 from esb.routing.mapping import item_scopes
@@ -183,7 +182,7 @@ def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
         if not items:
             return _fill(node.otherwise, scope)
         return _joined(filter(str.strip, texts) if node.separator else texts, node.separator)
-    is_true = element_text(program.evaluate(scope))
+    is_true = program.truth(scope)
     if not isinstance(is_true, bool):
         raise program.not_bool(is_true)
     return _fill(node.nodes if is_true else node.otherwise, scope)

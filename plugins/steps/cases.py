@@ -20,7 +20,6 @@ from esb import (
     Program,
     Run,
     StepEffect,
-    element_text,
     hook,
 )
 
@@ -66,7 +65,7 @@ class Cases:
 def is_true(program: Program, message: Message) -> bool:
     """Whether a condition is true for a message. A missing field makes it false."""
     try:
-        return element_text(program.evaluate(message)) is True
+        return program.truth(message) is True
     except MissingField:
         return False
 

@@ -93,7 +93,7 @@ class Gather(Fold):
         """Returns the reason why this message completes its group, or "" when it does not."""
         if self._count is not None and count >= _parse_count(self._count.fill(message)):
             return "count"
-        return "when" if self._when is not None and self._when.evaluate(message) is True else ""
+        return "when" if self._when is not None and self._when.truth(message) is True else ""
 
     def _end_group(self, reason: str, now: float, **fields: Any) -> Folded:
         """Ends the group. Its state is kept when late messages are parked or dropped."""

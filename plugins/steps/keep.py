@@ -18,7 +18,6 @@ from esb import (
     OptionError,
     Program,
     StepEffect,
-    element_text,
     hook,
 )
 
@@ -38,7 +37,7 @@ class Keep:
         self._reason = reason
 
     def apply(self, message: Message) -> Sequence[Message]:
-        result = element_text(self._condition.evaluate(message))
+        result = self._condition.truth(message)
         if result is True:
             return (message,)
         if result is False:

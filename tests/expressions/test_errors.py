@@ -21,7 +21,6 @@ from esb.errors import ExpressionError, MissingField
             0,
             "body.Order.Country is a text; write int(body.Order.Country), or string(1) to join texts",
         ),
-        ("body.Order.count * 1.5", "M254", 0, "body.Order.count is a whole number and 1.5 a double: write decimal(body.Order.count)"),
         (
             "body.Order.price * double(body.Order.count)",
             "M256",

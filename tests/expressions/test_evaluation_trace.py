@@ -87,6 +87,6 @@ def test_the_bits_of_a_decision_name_the_leaves_that_decided(seed: int) -> None:
     scope = {"body": BODY}
     found = program.trace(scope)
     if isinstance(found.value, bool) and all(isinstance(leaf.value, bool) for leaf in found.leaves):
-        value, bits = program.recording().evaluate(scope)
+        value, bits = program.as_condition(0).evaluate(scope)
         reported = [(leaf.text, leaf.true) for leaf in program.deciding_leaves(bits)]
         assert (value, reported) == (found.value, [(leaf.text, leaf.value) for leaf in found.leaves if leaf.decided])

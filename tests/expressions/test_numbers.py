@@ -100,7 +100,6 @@ def test_decimals_are_exact(text: str, result: Any) -> None:
         ("body.price == double(body.one)", "M256"),
         ("body.price < double(body.one)", "M256"),
         ("[body.price].exists(p, p == double(body.one))", "M256"),
-        ("body.one * 1.5", "M254"),
         ("body.one + 1u", "M254"),
         ("body.price * decimal('1e9999')", "M255"),
         ("string(decimal('1e5000'))", "M255"),

@@ -17,6 +17,7 @@ from esb.errors import EsbError
 from esb.expressions import Environment, Optional, Uint
 from esb.expressions.conversions import to_duration, to_timestamp
 from esb.expressions.values import TypeName
+from esb.message.config_format import ConfigFormat
 
 OFFERED = (
     "basic", "comparisons", "conversions", "fields", "fp_math", "integer_math", "lists", "logic", "macros", "macros2",
@@ -109,20 +110,22 @@ def alike(one: Any, other: Any) -> bool:
     return type(one) is type(other) and bool(one == other)
 
 
-def run(case: Mapping[str, Any]) -> Outcome:
+def run(case: Mapping[str, Any], version: int = 1) -> Outcome:
     """Compiles and evaluates one case; where the corpus says not to check, it is not."""
     names = case["suite"], case["name"], case["expr"]
     if needs_protobuf(case):
         return Outcome(*names, "protobuf")
-    reason = _run(case)
+    reason = _run(case, version)
     return Outcome(*names, "failed" if reason else "passed", reason)
 
 
-def _run(case: Mapping[str, Any]) -> str:
+def _run(case: Mapping[str, Any], version: int) -> str:
     scope = {name: value_of(given["value"]) for name, given in case.get("bindings", {}).items()}
     checked = not case.get("disableCheck", False)
     variables = frozenset(scope) | frozenset(_declared(case))
-    environment = Environment(variables=variables, container=case.get("container", ""), checked=checked)
+    environment = Environment(
+        variables=variables, container=case.get("container", ""), checked=checked, format=ConfigFormat(version)
+    )
     try:
         got = environment.compile(case["expr"]).evaluate(scope)
     except EsbError as error:

@@ -153,7 +153,7 @@ class FieldListParser:
     def _compile_rule(self, spec: RuleSpec, place: Place, environment: Environment) -> Rule | None:
         try:
             steps = self._parse_path(spec.at, (*place, "at")) if spec.at else ()
-            program = environment.compile(spec.holds)
+            program = environment.compile(spec.holds).as_condition()
             return None if steps is None else Rule(spec, program, tuple(one for one in steps if isinstance(one, str)))
         except ExpressionProblems as problems:
             for finding in problems.findings:

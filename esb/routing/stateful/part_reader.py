@@ -48,7 +48,7 @@ PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
 
 
 class PartReader:
-    """Reads and plans the parts of one message, a chunk at a time. All its methods run in one thread, under the watchdog.
+    """Reads and plans the parts of one message, a chunk at a time. Its methods run in one thread, under the watchdog.
     With `has_digests`, `digests` has a digest for each part so far, by which a corrected file is recognised."""
 
     def __init__(

@@ -205,7 +205,7 @@ class OutcomeClassifier:
             evidence = response.body[:MAX_EVIDENCE_BYTES]
             raise MaybeSent(reason, evidence=evidence, code="D454", is_answered=not self._only_reads)
         reply = self._parse_reply(response, program) if uses_reply else None
-        return program.evaluate({"status": response.status, "reply": reply}) is True
+        return program.truth({"status": response.status, "reply": reply}) is True
 
     def _classify_by_expression(self, response: Response, ok: Program, outcome: OutcomeClass) -> OutcomeClass:
         """Applies `ok`. True means delivered. False keeps the outcome of an error status, and turns a success into a

@@ -1,0 +1,73 @@
+"""Calls a function again with arguments of the types that it declares, after it has refused those of a message."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any, Final
+
+from esb.errors import BudgetExceeded, ExpressionError, MissingField
+from esb.expressions.conversions import to_string
+from esb.expressions.functions import Function
+from esb.expressions.no_value import NoValue
+from esb.expressions.operators import TypeMismatch, UnreadableValue
+from esb.expressions.spellings import exact_number, is_number, number_in, time_in, truth_in
+from esb.expressions.values import INT_MAX, type_name
+from esb.message.element_text import operand_text
+from esb.message.value_rules import has_no_value
+
+_NUMBERS: Final = frozenset(("int", "uint", "double", "decimal"))
+
+
+def call_converted(
+    scope: Any, error: ExpressionError, function: Function, before: Sequence[Any], arguments: Sequence[Any]
+) -> Any:
+    """Returns the result for the converted arguments. `before` are the scope and the meter, if the function takes them.
+    Raises NoValue when the function fails for a field without a value, and else its error."""
+    if isinstance(error, (BudgetExceeded, MissingField)):
+        raise error
+    converted = [_convert(scope, value, function.accepted_types(place)) for place, value in enumerate(arguments)]
+    if any(new is not old for new, old in zip(converted, arguments, strict=True)):
+        call: Callable[..., Any] = function.call_in_scope or function.call
+        try:
+            return call(*before, *converted)
+        except (TypeMismatch, UnreadableValue) as second:
+            error = second
+    place = error.argument if isinstance(error, TypeMismatch) else 0
+    if isinstance(error, (TypeMismatch, UnreadableValue)) and place < len(arguments):
+        value = arguments[place]
+        if type(value) is not list and has_no_value(operand_text(value)):
+            raise NoValue(place)
+    raise error
+
+
+def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
+    if "dyn" in accepted:
+        return value
+    if type(value) is list and "list" in accepted and accepted & _NUMBERS:
+        return [_convert(scope, operand_text(item), accepted) for item in value]
+    if has_no_value(value) and type_name(value) not in accepted:
+        return "" if "string" in accepted else [] if "list" in accepted else {} if "map" in accepted else value
+    if type(value) is str:
+        return _from_text(scope, value, accepted)
+    if is_number(value) and "decimal" not in accepted and "int" in accepted and _is_whole(value):
+        return value if type(value) is int else int(value)
+    is_single = isinstance(value, (int, Decimal, float, date, timedelta))
+    return to_string(value) if is_single and "string" in accepted and type_name(value) not in accepted else value
+
+
+def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
+    """A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off."""
+    if accepted & _NUMBERS and (number := number_in(scope, text)) is not None:
+        return int(number) if _is_whole(number) else text if "string" in accepted else number
+    if "bool" in accepted and (truth := truth_in(text)) is not None:
+        return truth
+    if "timestamp" in accepted and (moment := time_in(scope, text)) is not None:
+        return moment
+    return text.strip()
+
+
+def _is_whole(number: int | float | Decimal) -> bool:
+    exact = exact_number(number)
+    return not isinstance(exact, float) and abs(exact) <= INT_MAX and exact == int(exact)

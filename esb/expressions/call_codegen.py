@@ -1,0 +1,85 @@
+"""Generates the call of a function. In format 2 a call that refuses a value of the message is repeated with converted
+arguments, so that the usual call pays nothing for the conversion."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from esb.expressions import conversion_codegen, presence_codegen
+from esb.expressions import repetition_codegen as repeated
+from esb.expressions.functions import Function, size
+from esb.expressions.list_functions import reverse
+from esb.expressions.syntax_tree import Call, Constant, is_new
+from esb.expressions.value_codegen import or_none, rule_of
+from esb.expressions.value_lists import BY_VALUE
+
+
+class Compiler(presence_codegen.Compiler, conversion_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
+
+    compared_sizes: dict[int, int]
+
+
+def compile_call(compiler: Compiler, node: Call, function: Function | None) -> str:
+    """Returns the value of a call. `function` is None for an unknown name."""
+    if function is None or not function.accepts_count(len(node.arguments)):
+        for argument in node.arguments:
+            compiler.atom(argument)
+        return compiler.assign(f"raise_unknown_function({node.name!r})", node)
+    if not is_new(node) and node.name == "orValue" and getattr(node.arguments[1], "value", None) == "":
+        compiler.exact_optionals.add(id(node.arguments[0]))  # an empty text has the same result in both formats
+    before = [compiler.scope] if function.wants_scope or function.call_in_scope is not None else []
+    if (converted := conversion_codegen.compile_conversion(compiler, node, function)) is not None:
+        called, arguments = converted[0], [converted[1]]
+    else:
+        arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
+        before += [compiler.meter()] if function.wants_meter else []
+        called = f"{compiler.constant(_chosen_call(node, function))}({', '.join([*before, *arguments])})"
+    if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
+        return compiler.assign(f"{compiler.meter()}.charge_size({called})" if function.counts_size else called, node)
+    result = compiler.new_name()
+    with compiler.indented("try:"):
+        compiler.add_line(f"{result} = {called}", node)
+    with compiler.indented("except ExpressionError as e:"):
+        given = f"{compiler.constant(function)}, [{', '.join(before)}], [{', '.join(arguments)}]"
+        compiler.add_line(f"{result} = call_converted({compiler.scope}, e, {given})", node)
+    if function.counts_size:
+        compiler.add_line(f"{compiler.meter()}.charge_size({result})", node)
+    if _tests_text(function) and id(node) in compiler.deciding:
+        compiler.add_line(f"if not {result} and has_no_text({arguments[0]}): raise NoValue(0)", node)
+    return result
+
+
+def _chosen_call(node: Call, function: Function) -> Any:
+    call = function.call_in_scope or function.call
+    if node.rules is None or call not in BY_VALUE:
+        return call
+    return rule_of(node).choose("lists", call, BY_VALUE[call])
+
+
+def _tests_text(function: Function) -> bool:
+    """Whether a function is a test like `startsWith`, which is false for a field without a value."""
+    return function.result_type == "bool" and function.accepted_types(0) == {"string"}
+
+
+def _argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:
+    argument = node.arguments[index]
+    if index or isinstance(argument, Constant):
+        return _read_argument(compiler, node, function, index)
+    is_test = _tests_text(function) and id(node) not in compiler.deciding
+    if not is_test and function.call is not size:
+        return _read_argument(compiler, node, function, index)
+    is_noted = is_test and compiler.is_condition and argument.rules is not None
+    notes = rule_of(node) if is_noted else None
+    return or_none(compiler, argument, lambda: _read_argument(compiler, node, function, index), notes=notes)
+
+
+def _read_argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:
+    argument = node.arguments[index]
+    if function.call in (size, reverse):  # both also take a text
+        return repeated.listed(compiler, argument, kind="size", compared_with=compiler.compared_sizes.get(id(node)))
+    if function.wants_list(index, len(node.arguments)) and repeated.can_repeat(compiler, argument):
+        return repeated.listed(compiler, argument, kind="list")
+    if function.wants_scalar(index):
+        return compiler.scalar(argument, exact=function.exact_literals)
+    return compiler.atom(argument)

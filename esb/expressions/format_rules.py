@@ -1,0 +1,75 @@
+"""Chooses between CEL's rule and that of format 2 for one place of an expression. In format 1 it computes both, until a
+message shows that they differ."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from esb.errors import BudgetExceeded, ExpressionError
+from esb.expressions.no_value import is_absent
+from esb.expressions.operators import Meter
+from esb.expressions.spellings import exact_number, is_number
+from esb.message.config_format import ConfigFormat
+from esb.message.element_text import element_text
+from esb.message.value_rules import has_no_value
+
+_SECOND_BUDGET: Final = 100_000
+"""The steps for the rule of format 2. They are not taken from the budget of the expression."""
+
+
+class Rule:
+    """One place of an expression whose result may depend on the format. `place` is its text."""
+
+    __slots__ = ("_format", "_is_noted", "_place")
+
+    def __init__(self, format: ConfigFormat, place: str) -> None:
+        self._format = format
+        self._place = place
+        self._is_noted = False
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the rules of format 2 hold."""
+        return self._format.version >= 2
+
+    def note(self, difference: str) -> None:
+        """Records that format 2 gives another result here."""
+        self._is_noted = True
+        self._format.note(difference, self._place)
+
+    def note_if_absent(self, error: ExpressionError) -> ExpressionError:
+        """Returns the error of an operand, which format 2 does not raise for an absent field."""
+        if not self._is_noted and is_absent(error):
+            self.note("no value in comparisons")
+        return error
+
+    def choose(self, difference: str, old: Callable[..., Any], new: Callable[..., Any]) -> Callable[..., Any]:
+        """The function for this format. Both take the same arguments. A refusal of format 1 is not noted, since it is
+        not silent."""
+        if self.is_new:
+            return new
+
+        def watched(*arguments: Any) -> Any:
+            result = old(*arguments)
+            if not self._is_noted and _differs(result, new, arguments):
+                is_empty = difference in _COMPARISONS and any(map(has_no_value, arguments[1:3]))
+                self.note("no value in comparisons" if is_empty else difference)
+            return result
+
+        return watched
+
+
+_COMPARISONS: Final = ("equality", "order")
+
+
+def _differs(result: Any, new: Callable[..., Any], arguments: tuple[Any, ...]) -> bool:
+    try:
+        other = new(*(Meter(_SECOND_BUDGET) if type(value) is Meter else value for value in arguments))
+    except BudgetExceeded:
+        return False
+    except ExpressionError:
+        return True
+    if is_number(result) and is_number(other):
+        return result == result and exact_number(result) != exact_number(other)
+    return other is not result and bool(element_text(other) != element_text(result))

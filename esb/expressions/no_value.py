@@ -1,0 +1,61 @@
+"""The one meaning of "no value" in expressions: absent, null, nil, empty or blank."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from esb.errors import ExpressionError, MissingField
+from esb.expressions.tree_access import get_item, unwrap_optional
+from esb.expressions.values import NONE, Optional
+from esb.message.absent_list import find_similar_name
+from esb.message.element_text import element_text, operand_text
+from esb.message.value_rules import has_no_value
+
+
+class NoValue(MissingField):
+    """An operand that must have a value has none. `argument` is its index, so that the message can name the field."""
+
+    def __init__(self, argument: int = 0) -> None:
+        super().__init__("a field has no value")
+        self.argument = argument
+
+
+def is_absent(error: ExpressionError) -> bool:
+    """Whether an error says only that a field has no value. A name that stands beside its other spelling is a mistake,
+    and so is a key that a table lacks."""
+    if not isinstance(error, MissingField) or error.code != MissingField.code:
+        return False
+    return not find_similar_name(str(getattr(error, "field", "")), getattr(error, "owner", None))
+
+
+def none_if_absent(error: ExpressionError) -> None:
+    """Returns None as the value of an absent field. Raises any other error."""
+    if not is_absent(error):
+        raise error
+
+
+def has_no_text(value: Any) -> bool:
+    """Like `has_no_value` where a single value is wanted: `<Total currency="EUR"/>` has none."""
+    return has_no_value(operand_text(value))
+
+
+def has_value_in(owner: Any, field: str) -> bool:
+    """Whether a field that exists has a value."""
+    return not has_no_value(unwrap_optional(get_item(owner, field)))
+
+
+def only_with_value(found: Optional) -> Optional:
+    """None in the place of an optional whose value is null, empty or blank."""
+    return NONE if found.has_value and has_no_value(found.value) else found
+
+
+def presence(value: Any) -> str:
+    """`presence(x)` of a field that exists: "null" (also for nil), "empty", "blank" or "value"."""
+    if type(value) is Optional:
+        return presence(value.value) if value.has_value else "absent"
+    if not has_no_value(value):
+        return "value"
+    text = element_text(value)
+    is_nil = isinstance(text, Mapping) and text.get("@xsi:nil") in ("true", "1")
+    return "null" if text is None or is_nil else "blank" if type(text) is str and text else "empty"

@@ -1,0 +1,122 @@
+"""Generates the tests for a field without a value: `has`, `default`, `optional`, `presence`, `.?` and `[?]`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from esb.expressions import no_value, value_codegen
+from esb.expressions import repetition_codegen as repeated
+from esb.expressions.syntax_tree import Constant, ListLiteral, Macro, Name, Select, is_new
+from esb.expressions.value_codegen import or_none, rule_of
+from esb.message.element_text import operand_text
+from esb.message.value_rules import has_no_value
+
+_SINGLE_TYPES = frozenset(("string", "int", "uint", "double", "decimal", "bool", "timestamp", "day"))
+
+
+class Compiler(value_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
+
+    exact_optionals: set[int]
+    """The ids of the optionals that keep an empty value."""
+
+    def owner(self, node: Select) -> str: ...
+
+
+def compile_has(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `has(owner.field)`."""
+    select, field = node.operand, repr(node.operand.field)
+    is_negated = node.rules is not None and compiler.is_condition and id(node) not in compiler.deciding
+    notes = rule_of(node) if is_negated else None
+    owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes)
+    found = compiler.assign(
+        f"{field} in {owner} if type({owner}) is dict else has_field({owner}, {field})", select, owner
+    )
+    repeated.refuse_several(compiler, select.operand, field, f"not {found}")
+    if node.rules is not None:
+        has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
+        is_filled = f"type({owner}) is dict and type(n := {owner}[{field}]) is str and n.strip()"
+        compiler.add_line(
+            f"if {found} and not ({is_filled}): {found} = {compiler.constant(has_value)}({owner}, {field})", select
+        )
+    return found
+
+
+def _found_value(compiler: Compiler, node: Any) -> str:
+    """The value of an operand that may be missing. An absent header is None here, elsewhere an empty text."""
+    if _is_header(node):
+        return compiler.assign(f"s[{node.operand.name!r}].get({node.field!r})", node)
+    outer, compiler.missing_depth = compiler.missing_depth, compiler.loop_depth
+    found = compiler.value(node)
+    compiler.missing_depth = outer
+    return found
+
+
+def _is_header(node: Any) -> bool:
+    return isinstance(node, Select) and isinstance(node.operand, Name) and node.type == "string" and not node.optional
+
+
+def _unless_missing(compiler: Compiler, node: Any, convert: Callable[[str], str], missing: str) -> str:
+    """Returns a name for the converted value of an operand, or for `missing`."""
+    result = compiler.new_name("r")
+    with compiler.guarded() as fails:
+        compiler.add_line(f"{result} = {convert(_found_value(compiler, node))}")
+    if fails:
+        with compiler.indented("except Exception as e:"):
+            compiler.add_line("raise_unless_missing(e, s)", node)
+            compiler.add_line(f"{result} = {missing}")
+    return result
+
+
+def _is_null(value: Any) -> bool:
+    return operand_text(value) is None
+
+
+def compile_default(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `default(x, other)`."""
+    other, may_be_optional = node.arguments[0], node.operand.type in ("dyn", "optional_type")
+    result = _unless_missing(compiler, node.operand, "unwrap_optional({})".format if may_be_optional else str, "None")
+    lacks: Callable[..., Any] = _is_null
+    if node.rules is not None and node.operand.rules is not None:
+        new = no_value.has_no_text if other.type in _SINGLE_TYPES else has_no_value
+        lacks = rule_of(node).choose("default", _is_null, new if is_new(node) else _unless_same(new, other))
+    is_filled = f"type({result}) is str and {result}.strip()"
+    with compiler.indented(f"if {result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result})):"):
+        compiler.add_line(f"{result} = {compiler.value(other)}")
+    return result
+
+
+def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bool]:
+    """`default(x, "")` of an empty text has the same result in both formats."""
+    same = other.value if isinstance(other, Constant) else [] if isinstance(other, ListLiteral) else None
+    return lambda value: _is_null(value) or (lacks(value) and operand_text(value) != same)
+
+
+def compile_optional(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `optional(x)`."""
+    result = _unless_missing(compiler, node.operand, "wrap_optional({})".format, "NONE")
+    if _is_header(node.operand):
+        compiler.add_line(f"if {result}.value is None: {result} = NONE")
+    return only_with_value(compiler, node, result)
+
+
+def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
+    """Returns a name for an optional of the message. In format 2 it is none for a field without a value."""
+    if node.rules is None or id(node) in compiler.exact_optionals:
+        return optional
+    chosen = rule_of(node).choose("optional", lambda found: found, no_value.only_with_value)
+    is_filled = f"type(n := {optional}.value) is str and n.strip()"
+    return compiler.assign(f"{optional} if {is_filled} else {compiler.constant(chosen)}({optional})", node)
+
+
+def compile_presence(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `presence(x)`."""
+    compiler.exact_optionals.add(id(node.operand))
+    if _is_header(node.operand):
+        found = compiler.assign(_found_value(compiler, node.operand), None)
+        return compiler.assign(
+            f'"absent" if {found} is None else {compiler.constant(no_value.presence)}({found})', None
+        )
+    found = _unless_missing(compiler, node.operand, str, "NONE")
+    return compiler.assign(f"{compiler.constant(no_value.presence)}({found})", None)

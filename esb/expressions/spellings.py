@@ -1,0 +1,83 @@
+"""Reads the value that a text of a message spells: a number, true or false, a day or a time."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, date, datetime, tzinfo
+from decimal import Decimal
+from typing import Any, Final
+
+from esb.expressions.conversions import to_decimal
+from esb.expressions.file_numbers import cell_number, decimal_of_file
+from esb.expressions.operators import UnreadableValue
+from esb.message.days import as_day_or_time, moment_in
+
+_MAY_BE_NUMBER: Final = re.compile(r"\s*[-+\u2212]?[.,]?\d[\d.,' eE+-]{0,60}\s*")
+_TRUTHS: Final = {"true": True, "false": False}
+
+
+def is_number(value: Any) -> bool:
+    """Whether a value is a number. True and false are none."""
+    return isinstance(value, (int, Decimal, float)) and type(value) is not bool
+
+
+def read_number(scope: Any, text: str) -> int | Decimal:
+    """The number of a text, by the decimal mark of its file. Raises ExpressionError."""
+    if text.isdecimal() and text.isascii() and len(text) < 19:
+        return int(text)
+    return decimal_of_file(scope, text)
+
+
+def number_in(scope: Any, text: str) -> int | Decimal | None:
+    """The number of a text; None for any other text, and when its decimal mark is unclear."""
+    if _MAY_BE_NUMBER.fullmatch(text) is None:
+        return None
+    try:
+        return read_number(scope, text)
+    except UnreadableValue:
+        return None
+
+
+def numbers_in(texts: set[str], mark: str) -> dict[str, Decimal]:
+    """The texts that are numbers with this decimal mark, or else with the other one, and their values."""
+    numbers: dict[str, Decimal] = {}
+    for text in filter(_MAY_BE_NUMBER.fullmatch, texts):
+        number = cell_number(text.strip(), "," if mark == "," else ".")
+        if number is None:
+            number = cell_number(text.strip(), "." if mark == "," else ",")
+        if number is not None:
+            numbers[text] = number
+    return numbers
+
+
+def exact_number(number: int | float | Decimal) -> int | float | Decimal:
+    """A double as the decimal of its shortest digits. Infinity and NaN stay doubles."""
+    return to_decimal(number) if isinstance(number, float) and number - number == 0 else number
+
+
+def truth_in(text: str) -> bool | None:
+    """True or false for these words in any case of letters; else None."""
+    return _TRUTHS.get(text.strip().lower()) if len(text) < 50 else None
+
+
+def time_in(scope: Any, text: str) -> date | None:
+    """The day or the timestamp of a text in ISO 8601; else None. A time without an offset is in the bus's zone."""
+    found = as_day_or_time(text)
+    return moment_of(scope, found) if isinstance(found, datetime) else found
+
+
+def moment_of(scope: Any, value: date) -> datetime:
+    """A timestamp, or the start of a day in the bus's zone."""
+    return moment_in(value, zone_of_scope(scope))
+
+
+def zone_of_scope(scope: Any) -> tzinfo:
+    """The time zone of the bus. Plain variables, which are no message, have UTC."""
+    zone: tzinfo = getattr(scope, "zone", UTC)
+    return zone
+
+
+def mark_of_scope(scope: Any) -> str:
+    """The decimal mark of the file that was read; "" for other messages."""
+    mark: str = getattr(scope, "decimal_mark", "")
+    return mark

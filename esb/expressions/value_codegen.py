@@ -1,0 +1,310 @@
+"""Generates the operators over the values of a message. Each has a quick way for the values on which both formats
+agree, and else calls the function that its `Rule` has chosen."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from esb.expressions import comparison_codegen, operators
+from esb.expressions import repetition_codegen as repeated
+from esb.expressions import value_arithmetic as arithmetic
+from esb.expressions import value_comparisons as comparisons
+from esb.expressions.format_rules import Rule
+from esb.expressions.no_value import NoValue, has_no_text
+from esb.expressions.operator_types import is_cel_arithmetic, is_double_literal, is_text_cast, meaning_of_plus
+from esb.expressions.spellings import truth_in
+from esb.expressions.syntax_tree import Call, Constant, Index, ListLiteral, Logic, Macro, Name, Select, Ternary, is_new
+from esb.expressions.value_comparisons import Comparison
+from esb.message.element_text import operand_text
+from esb.message.value_rules import has_no_value
+
+COMPARISONS: Final = frozenset(("==", "!=", "in", *operators.ORDER_FUNCTIONS))
+
+
+class Compiler(comparison_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
+
+    scope: str
+    deciding: frozenset[int]
+    """The ids of the tests that raise MissingField in the place of false, when a field has no value."""
+    is_condition: bool
+
+
+def rule_of(node: Any) -> Rule:
+    """The rule of a part that reads the message."""
+    return Rule(node.rules.format, node.rules.text[node.start : node.end][:200])
+
+
+def deciding_tests(node: Any) -> frozenset[int]:
+    """The ids of the parts of a condition in which an error has the effect of false."""
+    match node:
+        case Logic(parts=parts) | Macro(name="all" | "exists" | "bind", arguments=parts):
+            return frozenset().union(*map(deciding_tests, parts))
+        case Ternary(yes=yes, no=no):
+            return deciding_tests(yes) | deciding_tests(no)
+    return frozenset((id(node),))
+
+
+# -- operands
+
+
+def or_none(compiler: Compiler, node: Any, read: Callable[[], str], *, notes: Rule | None = None) -> str:
+    """Returns a name for a value; in format 2 it is None for an absent field. In format 1 the error stays, and is noted
+    in `notes`."""
+    if not _passes_no_value(node) or (notes is None and not is_new(node)):
+        return read()
+    name = compiler.new_name()
+    with compiler.guarded() as fails:
+        compiler.add_line(f"{name} = {read()}")
+    if fails:
+        with compiler.indented("except Exception as e:"):
+            if is_new(node):
+                compiler.add_line(f"{name} = none_if_absent(map_error(e, s))", node)
+            else:
+                compiler.add_line(f"raise {compiler.constant(notes)}.note_if_absent(map_error(e, s))", node)
+    return name
+
+
+def truth_operand(compiler: Compiler, node: Any) -> str:
+    """Returns the value of a field that is used as a condition."""
+    if id(node) in compiler.deciding:
+        return compiler.value(node)
+    is_noted = compiler.is_condition and node.rules is not None
+    return or_none(compiler, node, lambda: compiler.value(node), notes=rule_of(node) if is_noted else None)
+
+
+def _passes_no_value(node: Any) -> bool:
+    """Whether a part has no value when a field in it has none. A joined text or the result of a loop would be wrong."""
+    if isinstance(node, Call):
+        is_joined = node.name == "+" and node.type in ("string", "list")
+        return not is_joined and all(part.rules is None or _passes_no_value(part) for part in node.arguments)
+    return isinstance(node, (Select, Index)) or (isinstance(node, Name) and node.local)
+
+
+def _is_blank(node: Any) -> bool:
+    """Whether a part is written `""`, `null` or `[]`, or is a list with such an item."""
+    if isinstance(node, ListLiteral):
+        return not node.items or any(map(_is_blank, node.items))
+    return isinstance(node, Constant) and has_no_value(node.value)
+
+
+class Operands:
+    """Reads the operands of one test. `raises`: a field without a value is an error in the place of false."""
+
+    def __init__(self, compiler: Compiler, node: Call, *, holds_without_value: bool) -> None:
+        self._compiler = compiler
+        self.rule = rule_of(node)
+        is_deciding = id(node) in compiler.deciding
+        self.raises = is_deciding and not holds_without_value and not any(map(_is_blank, node.arguments))
+        self._is_noted = holds_without_value or (compiler.is_condition and not is_deciding)
+
+    def read(self, node: Any, read: Callable[[], str] | None = None) -> str:
+        """Returns a name or a literal for an operand."""
+        compiler = self._compiler
+        read = read or (lambda: compiler.exact_atom(node))
+        if self.raises and not _is_size(node):
+            return read()
+        return or_none(compiler, node, read, notes=self.rule if self._is_noted else None)
+
+    def function(self, difference: str, old: Comparison, new: Comparison) -> str:
+        """Returns a name for the function of the test."""
+        chosen = self.rule.choose(difference, old, new)
+        return self._compiler.constant(_raising(chosen) if self.raises and self.rule.is_new else chosen)
+
+
+def _is_size(node: Any) -> bool:
+    return isinstance(node, Call) and node.name == "size"
+
+
+def _raising(test: Comparison) -> Comparison:
+    def holds(scope: Any, left: Any, right: Any, meter: Any) -> bool:
+        if test(scope, left, right, meter):
+            return True
+        for place, value in enumerate((left, right)):
+            if has_no_text(value):
+                raise NoValue(place)
+        return False
+
+    return holds
+
+
+# -- comparisons
+
+
+def compile_comparison(compiler: Compiler, node: Call) -> str:
+    """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
+    if node.name == "in":
+        return _in(compiler, node)
+    return _order(compiler, node) if node.name in operators.ORDER_FUNCTIONS else _equality(compiler, node)
+
+
+def _cel_equal(_scope: Any, left: Any, right: Any, meter: Any) -> bool:
+    return operators.equal(left, right, meter)
+
+
+def _equality(compiler: Compiler, node: Call) -> str:
+    left, right = node.arguments
+    is_equal = node.name == "=="
+    holds = is_equal == any(map(_is_blank, node.arguments)) and not any(map(_is_size, node.arguments))
+    operands = Operands(compiler, node, holds_without_value=holds or _holds_for_no_size(node))
+    one, other = operands.read(left), operands.read(right)
+    if _are_plain(left, right):
+        return f"({one} {node.name} {other})" if "None" not in (one, other) else str(not is_equal)
+    new = comparisons.equal_as_texts if _are_texts(left, right) else comparisons.equal_values
+    is_literal = isinstance(left, Constant) or isinstance(right, Constant)
+    general = f"{operands.function('equality', _cel_equal, new)}({compiler.scope}, {one}, {other}, "
+    general += "None)" if is_literal else f"{compiler.meter()})"
+    result = compiler.new_name("r")
+    with compiler.indented(f"if {_quick_equality(left, one, right, other, raises=operands.raises)}:"):
+        compiler.add_line(f"{result} = {one} {node.name} {other}")
+    with compiler.indented("else:"):
+        comparison_codegen.refuse_repeated(compiler, left, one, f"[{other}]")
+        comparison_codegen.refuse_repeated(compiler, right, other, f"[{one}]")
+        compiler.add_line(f"{result} = {'' if is_equal else 'not '}{general}", node)
+    return result
+
+
+def _are_texts(left: Any, right: Any) -> bool:
+    """Whether the expression asks for the letters: `string(x) == "1.10"`."""
+    return left.type == right.type == "string" and (is_text_cast(left) or is_text_cast(right))
+
+
+def _are_plain(left: Any, right: Any) -> bool:
+    """Whether both sides certainly are exact numbers, which Python compares."""
+    return all(
+        side.type in ("int", "uint", "decimal") and (side.rules is None or _is_size(side) or not is_new(side))
+        for side in (left, right)
+    )
+
+
+def _holds_for_no_size(node: Call) -> bool:
+    """Whether the test is `size(x) == 0`, or another that is true for an absent field."""
+    left, right = node.arguments
+    if not (_is_size(left) and isinstance(right, Constant) and type(right.value) is int):
+        return False
+    holds = operators.ORDER_FUNCTIONS.get(node.name)
+    return holds(0, right.value) if holds else (right.value == 0) == (node.name == "==")
+
+
+def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool) -> str:
+    """The test for values that Python's `==` compares as both formats do."""
+    if isinstance(left, Constant):
+        left, one, right, other = right, other, left, one
+    if not isinstance(right, Constant):
+        return f"type({one}) is type({other}) and (type({one}) is int or (type({one}) is str and {one} == {other}))"
+    value = right.value
+    if type(value) is int:
+        return f"type({one}) is int or type({one}) is Decimal"
+    if type(value) is bool:
+        return f"type({one}) is bool"
+    if has_no_value(value):
+        return f"type({one}) is str and {one}.strip()"
+    if type(value) is not str or value != value.strip() or truth_in(value) is not None:
+        return "False"
+    if value[0].isalpha():
+        is_other = f"{other} not in {one}" + (f" and {one}.strip()" if raises else "")
+        return f"type({one}) is str and ({is_other} or {one} == {other})"
+    return f"type({one}) is str and ({one} == {other}{f' or {one}.isdigit()' if value.isdigit() else ''})"
+
+
+def _order(compiler: Compiler, node: Call) -> str:
+    left, right = node.arguments
+    operator = node.name
+    operands = Operands(compiler, node, holds_without_value=_holds_for_no_size(node))
+    one, other = operands.read(left), operands.read(right)
+    if _are_plain(left, right):
+        return f"({one} {operator} {other})"
+
+    def old(_scope: Any, left: Any, right: Any, _meter: Any) -> bool:
+        return operators.compare(operand_text(left), operand_text(right), operator)
+
+    new = comparisons.ordering(operator, as_texts=_are_texts(left, right))
+    general = f"{operands.function('order', old, new)}({compiler.scope}, {one}, {other}, None)"
+    tests, quick = [], []
+    for side, name in ((left, one), (right, other)):
+        if is_double_literal(side) and type(side.value) is float:
+            name = f"{name}.digits"
+        elif not (isinstance(side, Constant) and side.type in ("int", "decimal")):
+            tests.append(f"(type({name}) is int or type({name}) is Decimal)")
+        quick.append(name)
+    return compiler.assign(f"{f' {operator} '.join(quick)} if {' and '.join(tests)} else {general}", node)
+
+
+def _cel_in(_scope: Any, item: Any, container: Any, meter: Any) -> bool:
+    return operators.is_in(item, container, meter)
+
+
+def _in(compiler: Compiler, node: Call) -> str:
+    item, container = node.arguments
+    is_listed = isinstance(container, ListLiteral) and bool(container.items)
+    operands = Operands(compiler, node, holds_without_value=is_listed and _is_blank(container))
+    name, literals = operands.read(item), comparison_codegen.literal_items(container)
+    function = operands.function("equality", _cel_in, comparisons.is_among)
+    if literals is not None:
+        return _in_literals(compiler, node, name, literals, function, raises=operands.raises)
+    as_key = repeated.is_key_literal(item)
+    listed = operands.read(container, lambda: repeated.listed(compiler, container, kind="in", as_key=as_key))
+    repeated.refuse_several(compiler, container, name)
+    comparison_codegen.refuse_repeated(compiler, item, name, listed)
+    return compiler.assign(f"{function}({compiler.scope}, {name}, {listed}, {compiler.meter()})", node)
+
+
+def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str, *, raises: bool) -> str:
+    """`item in [...]`: a set lookup for a text or a whole number that has only one spelling."""
+    kinds, result = {type(value) for value in values}, compiler.new_name("r")
+    known = compiler.constant(frozenset(values)) if kinds in ({str}, {int}) else ""
+    quick = f"type({name}) is int" if kinds == {int} else "False"
+    if kinds == {str}:
+        is_plain = all(value == value.strip() and truth_in(value) is None for value in values)
+        are_codes = is_plain and all(value.isdigit() or not value[:1].isdigit() for value in values)
+        has_sign = any(value[:1] in "-." for value in values if value)
+        is_other = f" or ({name}.isdigit() or ({name}[:1].isalpha() and {name}[-1].strip()))"
+        quick = f"type({name}) is str and ({name} in {known}{is_other if are_codes and not has_sign else ''})"
+    with compiler.indented(f"if {quick}:"):
+        compiler.add_line(f"{result} = {f'{name} in {known}' if known else 'False'}")
+    with compiler.indented("else:"):
+        listed = compiler.constant(values)
+        comparison_codegen.refuse_repeated(compiler, node.arguments[0], name, listed)
+        compiler.add_line(f"{result} = {function}({compiler.scope}, {name}, {listed}, Meter(budget))", node)
+    return result
+
+
+# -- arithmetic
+
+
+def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -> str:
+    """Returns the call for `+`, `-`, `*`, `/` or `%` of these operands."""
+    operator, old = node.name, arithmetic.CEL_FUNCTIONS[node.name]
+    if is_cel_arithmetic(node) or node.type in ("list", "bytes"):
+        return f"{old.__name__}({left}, {right})"
+    meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"
+    new = {"texts": arithmetic.join_texts, "unknown": arithmetic.add_fields}.get(meaning)
+    new = new or arithmetic.CALCULATIONS[operator]
+    if is_new(node):
+        general = f"{compiler.constant(new)}({compiler.scope}, {left}, {right})"
+        return _with_quick_ints(operator, left, right, general) if meaning == "numbers" else general
+    left, right = (
+        _beside_fraction(compiler, name, other) for name, other in zip((left, right), node.arguments[::-1], strict=True)
+    )
+    if operator != "/" and meaning != "unknown":
+        return f"{old.__name__}({left}, {right})"
+    difference = "division" if operator == "/" else "plus"
+    watched = rule_of(node).choose(difference, lambda _scope, one, other: old(one, other), new)
+    call = f"{compiler.constant(watched)}({compiler.scope}, {left}, {right})"
+    kind = "int" if operator == "/" else "str"
+    return f"{call} if type({left}) is {kind} else {old.__name__}({left}, {right})"
+
+
+def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:
+    if operator in "/%":
+        return general
+    fits = f"-9223372036854775808 <= (n := {left} {operator} {right}) <= 9223372036854775807"
+    return f"n if type({left}) is type({right}) is int and {fits} else {general}"
+
+
+def _beside_fraction(compiler: Compiler, name: str, other: Any) -> str:
+    """A price of 100 is multiplied by 1.19 as 100.0 is."""
+    if not (is_double_literal(other) and type(other.value) is float and name.isidentifier()):
+        return name
+    return compiler.assign(f"Decimal({name}) if type({name}) is int else {name}", None)

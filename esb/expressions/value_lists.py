@@ -1,0 +1,109 @@
+"""The functions of lists that order or compare their items, by the rules of format 2."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import zip_longest
+from typing import Any, Final
+
+from esb.errors import ExpressionError
+from esb.expressions import collection_functions
+from esb.expressions import list_functions as lists
+from esb.expressions.no_value import NoValue, has_no_text
+from esb.expressions.operators import Meter
+from esb.expressions.spellings import mark_of_scope
+from esb.expressions.value_comparisons import order_keys
+from esb.message.element_text import operand_text
+from esb.message.value_rules import key_of
+
+
+def _ranks(scope: Any, values: Sequence[Any], function: str, *, as_texts: bool = False) -> list[Any]:
+    """Keys that Python sorts. No value comes last. A list is a key of several parts."""
+    if any(type(value) is list for value in values):
+        columns = zip_longest(*(value if type(value) is list else [value] for value in values))
+        return list(zip(*(_ranks(scope, column, function) for column in columns), strict=True)) or [()] * len(values)
+    filled = [value for value in values if not has_no_text(value)]
+    keys = iter(lists.comparable(filled if as_texts else order_keys(scope, filled, function), function))
+    return [(True,) if has_no_text(value) else (False, next(keys)) for value in values]
+
+
+def sort(scope: Any, meter: Meter, value: Any) -> list[Any]:
+    """`list.sort()`."""
+    items = lists.items_of(scope, meter, value, "sort")
+    return _in_order(items, _ranks(scope, items, "sort"))
+
+
+def sort_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: bool) -> list[Any]:
+    """`list.sortBy(x, x.field)`."""
+    meter.charge(len(pairs))
+    ranks = _ranks(scope, [key for key, _ in pairs], "sortBy", as_texts=as_texts)
+    return _in_order([item for _, item in pairs], ranks)
+
+
+def _in_order(items: Sequence[Any], ranks: Sequence[Any]) -> list[Any]:
+    return [items[place] for place in sorted(range(len(items)), key=ranks.__getitem__)]
+
+
+def _extreme_by(choose: Callable[..., Any], function: str) -> Callable[..., Any]:
+    def extreme(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: bool) -> Any:
+        meter.charge(len(pairs))
+        filled = [pair for pair in pairs if not has_no_text(pair[0])]
+        if not filled:
+            raise NoValue
+        ranks = _ranks(scope, [key for key, _ in filled], function, as_texts=as_texts)
+        return filled[choose(range(len(filled)), key=ranks.__getitem__)][1]
+
+    return extreme
+
+
+def _extreme(choose: Callable[..., Any]) -> Callable[..., Any]:
+    function = choose.__name__
+    by_key = _extreme_by(choose, function)
+
+    def extreme(scope: Any, meter: Meter, *values: Any) -> Any:
+        items = [
+            operand_text(item)
+            for item in lists.items_of(scope, meter, values[0] if len(values) == 1 else values, function)
+        ]
+        if list in map(type, items):
+            raise ExpressionError(f"{function}() compares single values, not lists", code="M254")
+        return by_key(scope, meter, [(item, item) for item in items], False)
+
+    return extreme
+
+
+def distinct(scope: Any, meter: Meter, value: Any) -> list[Any]:
+    """`list.distinct()`: the first item of each key."""
+    first: dict[str, Any] = {}
+    mark = mark_of_scope(scope)
+    for item in lists.items_of(scope, meter, value, "distinct"):
+        first.setdefault(meter.charge_size(key_of(item, mark)), item)
+    return list(first.values())
+
+
+def total(scope: Any, meter: Meter, value: Any) -> Any:
+    """`list.sum()`: an item without a value adds nothing."""
+    return lists.total(scope, meter, _filled(scope, meter, value, "sum"))
+
+
+def average(scope: Any, meter: Meter, value: Any) -> Any:
+    """`list.avg()` of the items that have a value."""
+    return collection_functions.average(scope, meter, _filled(scope, meter, value, "avg"))
+
+
+def _filled(scope: Any, meter: Meter, value: Any, function: str) -> list[Any]:
+    return [item for item in lists.items_of(scope, meter, value, function) if not has_no_text(item)]
+
+
+BY_VALUE: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
+    lists.sort: sort,
+    lists.sort_by: sort_by,
+    lists.minimum: _extreme(min),
+    lists.maximum: _extreme(max),
+    collection_functions.min_by: _extreme_by(min, "minBy"),
+    collection_functions.max_by: _extreme_by(max, "maxBy"),
+    collection_functions.average: average,
+    lists.distinct: distinct,
+    lists.total: total,
+}
+"""The function of format 2 for that of format 1."""

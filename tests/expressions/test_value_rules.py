@@ -1,0 +1,304 @@
+"""Format 2: operators see the value of a field, not its spelling. Format 1 keeps its results and notes the difference."""
+
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from itertools import product
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from esb.errors import ExpressionError, MissingField
+from esb.expressions import NONE, Environment, ExpressionProblems
+from esb.expressions.operators import Meter
+from esb.expressions.value_comparisons import equal_values, ordering
+from esb.message.config_format import ConfigFormat
+from esb.message.message import Headers
+
+BERLIN = ZoneInfo("Europe/Berlin")
+ABSENT = object()
+HUNDREDS = [
+    100,
+    Decimal("100.0"),
+    Decimal("1e2"),
+    100.0,
+    "100",
+    "100.00",
+    " 100 ",
+    "1e2",
+    {"@unit": "EUR", "#text": "100"},
+]
+NO_VALUES = [ABSENT, None, "", "  ", "\n", {"@xsi:nil": "true", "#text": None}, {"@unit": "EUR", "#text": ""}]
+
+
+class Scope(dict):
+    zone = BERLIN
+    decimal_mark = ""
+
+
+def scope_of(mark="", **fields):
+    body = {name: value for name, value in fields.items() if value is not ABSENT}
+    scope = Scope(body=body, header=Headers(), now=datetime(2026, 3, 1, tzinfo=UTC), var={"codes": {"100": "Ulm"}})
+    scope.decimal_mark = mark
+    return scope
+
+
+NEW = Environment(zone=BERLIN, format=ConfigFormat(2))
+
+
+def value(text, mark="", **fields):
+    return NEW.compile(text).evaluate(scope_of(mark, **fields))
+
+
+@pytest.mark.parametrize(
+    ("text", "result"),
+    [
+        ("round(body.x * 100 / 119, 2)", Decimal("84.03")),
+        ("body.x / 8", Decimal("12.5")),
+        ("body.x * 1.19", 119),
+        ("1.19 * body.x", 119),
+        ("body.x + 1", 101),
+        ("body.x - body.x", 0),
+        ("body.x * body.x + body.x", 10100),
+        ("body.x % 7", 2),
+        ("-body.x", -100),
+        ("body.x * 9223372036854775807", 922337203685477580700),
+        ("[body.x, body.x, 1].sum() / 2", Decimal("100.5")),
+        ("int(body.x) / 8", 12),
+        ("(int(body.x) + 1) / int(body.x)", 1),
+        ("size([body.x]) / 2", Decimal("0.5")),
+        ("default(body.x, 0) + default(body.y, 0)", 100),
+        ("body.x == 100 && 100.0 == body.x && !(body.x != 100)", True),
+        ('body.x == "100" && body.x in ["100", "7"] && body.x in [100, 7] && body.x in [7.5, 100.0]', True),
+        ('body.x == "0100" && type(body.x) == string', False),
+        ('body.x > 99 && body.x > "99" && body.x < 100.5 && body.x <= "100" && "1000.00" > body.x', True),
+        ("body.x in var.codes ? var.codes[body.x] : ''", "Ulm"),
+        ("lists.range(200)[body.x]", 100),
+        ('lists.range(101).map(n, "a").join().substring(body.x)', "a"),
+        ('[body.x, "99", 1000].map(n, n).sort().map(n, int(n))', [99, 100, 1000]),
+        ('int(max(body.x, "99")) + int(min(body.x, "1000"))', 200),
+        ('size([body.x, 100, "100.0"].distinct())', 1),
+        ("math.greatest(body.x, 5) + floor(body.x) + round(body.x)", 300),
+    ],
+)
+def test_a_number_is_its_value_in_every_spelling(text, result):
+    assert [value(text, x=x) for x in HUNDREDS] == [result] * len(HUNDREDS)
+
+
+@pytest.mark.parametrize(
+    ("text", "result"),
+    [
+        ("has(body.x)", False),
+        ("has(body.x.y)", False),
+        ('default(body.x, "d")', "d"),
+        ('default(body.x, body.y, body.x, "d")', "d"),
+        ('default(body.x.y, "d")', "d"),
+        ("default(decimal(body.x), 7)", 7),
+        ("default(body.x * 2, 7)", 7),
+        ('default(plainDate(body.x, "%d.%m.%Y"), 7)', 7),
+        ("optional(body.x)", NONE),
+        ('body.?x.orValue("d")', "d"),
+        ('body.?x.?y.orValue("d")', "d"),
+        ('body[?"x"].hasValue()', False),
+        ('body.x == "" && body.x == null && body.x == body.y && body.x in ["", "A"]', True),
+        ('body.x != "" || body.x != null', False),
+        ('body.x == "DE" || body.x == 0 || body.x == false || body.x in ["DE"] || body.x in [0, 1]', False),
+        ('body.x != "DE" && !(body.x == "DE") && !(body.x in ["DE"]) && body.x != 0', True),
+        ('body.x < "2026-01-01" || body.x >= 0 || body.x < 5 || body.x < now || decimal(body.x) > 5', False),
+        ('"DE" in body.x || body.x.startsWith("A") || body.x.matches("A")', False),
+        ("body.x ? 1 : 2", 2),
+        ("!body.x", True),
+    ],
+)
+def test_no_value_has_one_meaning(text, result):
+    assert [value(text, x=x) for x in NO_VALUES] == [result] * len(NO_VALUES)
+
+
+def test_presence_tells_which_kind_of_no_value_it_was():
+    found = [value("presence(body.x)", x=x) for x in [*NO_VALUES, [], 0, False, "a"]]
+    assert found == ["absent", "null", "empty", "blank", "blank", "null", "empty", "empty", "value", "value", "value"]
+    assert value('header["x"].presence()') == "absent"
+
+
+def test_an_element_with_its_data_in_attributes_has_a_value_but_no_text():
+    assert value('[has(body.x), default(body.x, "0"), default(body.x, {})]', x={"@id": "7"}) == [
+        True,
+        "0",
+        {"@id": "7"},
+    ]
+
+
+@pytest.mark.parametrize("x", NO_VALUES)
+def test_a_calculation_without_a_value_is_a_missing_field(x):
+    with pytest.raises(MissingField, match="body.x"):
+        value("2 * body.x", x=x)
+
+
+@pytest.mark.parametrize("text", ['body.country == "DE"', "has(body.country.code)", "size(body.country) > 0"])
+def test_a_name_beside_its_other_spelling_is_a_mistake_and_not_an_absent_field(text):
+    with pytest.raises(MissingField, match="Country"):
+        value(text, Country="DE")
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "result"),
+    [
+        ("body.a == body.b", {"a": "007", "b": "7"}, False),
+        ("body.a == 7", {"a": "007"}, True),
+        ('body.a == "DE"', {"a": " DE "}, True),
+        ('body.a == "DE"', {"a": "de"}, False),
+        ('string(body.a) == "1.10"', {"a": "1.1"}, False),
+        ("string(body.a) < string(body.b)", {"a": "10", "b": "9"}, True),
+        ("body.a == true && body.a && body.b == false", {"a": "TRUE", "b": "false"}, True),
+        ("body.a == true", {"a": 1}, False),
+        ("body.a < body.b", {"a": "A10", "b": "A9"}, True),
+        ("body.a < body.b", {"a": "15.01.2026", "b": "01.02.2026"}, True),
+        ("body.a < body.b", {"a": "2026-01-01T10:00:00+02:00", "b": "2026-01-01T09:00:00Z"}, True),
+        ("body.a == body.b", {"a": "2026-01-01T11:00:00+02:00", "b": "2026-01-01T09:00:00Z"}, True),
+        ("body.a == body.b", {"a": "2026-01-01", "b": date(2026, 1, 1)}, True),
+        ("body.a == body.b", {"a": datetime(2025, 12, 31, 23, tzinfo=UTC), "b": date(2026, 1, 1)}, True),
+        ("body.a == body.b", {"a": {"n": "1", "m": ""}, "b": {"n": 1}}, True),
+        ("body.a.min()", {"a": ["2026-02-01", "", "2026-01-15"]}, "2026-01-15"),
+        ("body.a.sort()", {"a": ["01.02.2026", None, "15.01.2026"]}, ["15.01.2026", "01.02.2026", None]),
+        ("body.a.sum()", {"a": ["1.5", "", None, 2]}, Decimal("3.5")),
+        ('body.a + " " + body.b', {"a": 7, "b": None}, "7 "),
+        ("body.a + body.b", {"a": "Ada", "b": "L"}, "AdaL"),
+        ("body.a + body.b", {"a": 100, "b": "19"}, 119),
+        ('body.a.startsWith("1") && body.b.upper() == ""', {"a": 10115, "b": None}, True),
+        ('body.a - body.b == duration("48h")', {"a": "2026-03-30", "b": "2026-03-28"}, True),
+        ("7 / 2 + [7].map(n, n / 2)[0]", {}, 6),
+    ],
+)
+def test_texts_and_codes_keep_their_meaning(text, fields, result):
+    assert value(text, **fields) == result
+
+
+def test_numbers_are_read_with_the_decimal_mark_of_their_file():
+    assert value('body.a > body.b && body.a == 1000.5 && body.b == "99.5"', ",", a="1.000,50", b="99,50") is True
+    assert value("round(body.a) + body.b * 2", ",", a="1.234", b="0,5") == 1235
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "code"),
+    [
+        ("body.a + body.b", {"a": "100", "b": "19"}, "M410"),
+        ("body.a + 1", {"a": "abc"}, "M259"),
+        ("body.a > 5", {"a": "n/a"}, "M259"),
+        ("int(body.a)", {"a": "2.5"}, "M259"),
+        ("body.a > body.b", {"a": "1,000.00", "b": "500.00"}, "M770"),
+        ("body.a > body.b", {"a": "100,5", "b": "99,5"}, "M770"),
+        ("body.a > body.b", {"a": "01/02/2026", "b": "15/01/2026"}, "M770"),
+    ],
+)
+def test_a_value_with_two_meanings_is_refused(text, fields, code):
+    with pytest.raises(ExpressionError) as caught:
+        value(text, **fields)
+    assert caught.value.code == code
+
+
+@pytest.mark.parametrize("text", ['"1" == 1', "1 * 1.5", '"a" + size(body.a)', "string(body.a) > 5", "default(body.a)"])
+def test_literals_keep_the_types_of_cel(text):
+    with pytest.raises(ExpressionProblems):
+        NEW.compile(text)
+
+
+SAMPLES = [
+    *HUNDREDS,
+    *NO_VALUES[1:],
+    "DE",
+    " DE",
+    "DEU",
+    "007",
+    7,
+    "7",
+    "7.0",
+    "-7",
+    -7,
+    True,
+    "true",
+    "True",
+    "1.10",
+    "1.1",
+    "+7",
+]
+LITERALS = {'"DE"': "DE", '"100"': "100", '"007"': "007", '"7"': "7", '"1.10"': "1.10", '"true"': "true", '""': "", '"-7"': "-7",
+            "100": 100, "7": 7, "1.1": Decimal("1.1"), "true": True, "null": None}  # fmt: skip
+
+
+def outcome(call):
+    try:
+        return call()
+    except ExpressionError as error:
+        return error.code
+
+
+@pytest.mark.parametrize("literal", LITERALS)
+def test_the_quick_ways_agree_with_the_general_function(literal):
+    for x in SAMPLES:
+        scope = scope_of(x=x)
+        equal = equal_values(scope, x, LITERALS[literal], Meter(100))
+        texts = [f"body.x == {literal}", f"!({literal} != body.x)", f"body.x in [{literal}]", f"{literal} in [body.x]"]
+        assert [NEW.compile(text).evaluate(scope) for text in texts] == [equal] * 4, x
+        if literal != "null":
+            less = outcome(lambda x=x, scope=scope: ordering("<")(scope, x, LITERALS[literal], None))
+            assert outcome(lambda scope=scope: NEW.compile(f"body.x < {literal}").evaluate(scope)) == less, x
+
+
+def test_a_list_of_cases_chooses_as_its_conditions_do():
+    texts = [f"body.x == {literal}" for literal in LITERALS if literal not in ("1.1", "true", "null", '""')]
+    texts += ['body.x == ""', 'body.x != "DE"', "body.x > 7 || body.x", 'body.x.startsWith("D")']
+    for x, order in product([ABSENT, *SAMPLES], (1, -1)):
+        usable = [text for text in texts[::order] if type(outcome(lambda text=text, x=x: value(text, x=x))) is bool]
+        wanted = tuple(at for at, text in enumerate(usable) if value(text, x=x))
+        assert NEW.compile_cases(usable).matching(scope_of(x=x)).cases == wanted, x
+
+
+@pytest.mark.parametrize("x", NO_VALUES)
+def test_a_case_that_is_false_for_lack_of_a_value_names_the_field(x):
+    choice = NEW.compile_cases(['body.x == "DE"', "body.x < 5", 'body.x != ""']).choose(scope_of(x=x))
+    assert (choice.cases, [(at, error.place) for at, error in choice.missing]) == ((), [(0, "body.x"), (1, "body.x")])
+
+
+@pytest.mark.parametrize(
+    ("text", "x", "result", "difference"),
+    [
+        ("body.x / 4", 10, 2, "division"),
+        ("body.x / 4", 12, 3, None),
+        ("body.x + body.x", "1", "11", "plus"),
+        ("body.x + body.x", "a", "aa", None),
+        ("body.x == 154", "154", False, "equality"),
+        ("body.x == 154", "155", False, None),
+        ('body.x in ["DE"]', " DE", False, "equality"),
+        ('body.x > "500"', "1000", False, "order"),
+        ('body.x > "500"', "700", True, None),
+        ('body.x != ""', None, True, "no value in comparisons"),
+        ('body.x < "2026"', "", True, "no value in comparisons"),
+        ("has(body.x)", "", True, "has"),
+        ("has(body.x)", "a", True, None),
+        ('default(body.x, "0")', "", "", "default"),
+        ('default(body.x, "")', "", "", None),
+        ('body.?x.orValue("d")', None, None, "optional"),
+        ('body.?x.orValue("")', "", "", None),
+        ("body.x.min()", ["b", ""], "", "lists"),
+        ("body.x * 1.19", 100, 119, None),
+    ],
+)
+def test_format_1_keeps_its_result_and_notes_where_format_2_has_another(text, x, result, difference):
+    old = Environment()
+    assert old.compile(text).evaluate(scope_of(x=x)) == result
+    assert [name for name, _ in old.format.noted] == ([difference] if difference else [])
+
+
+@pytest.mark.parametrize(
+    ("text", "is_noted"),
+    [('body.x != "DE"', True), ('!(body.x == "DE")', True), ("size(body.x) == 0", True), ('body.x == "DE"', False)],
+)
+def test_format_1_notes_a_case_that_an_absent_field_would_make_true(text, is_noted):
+    old = Environment()
+    assert old.compile_cases([text]).choose(scope_of()).cases == ()
+    assert bool(old.format.noted) == is_noted == bool(NEW.compile_cases([text]).choose(scope_of()).cases)
+
+
+def test_format_1_notes_a_row_of_a_routing_table_that_format_2_would_find():
+    old, rows = Environment(), [f'(body.x) == "{key}"' for key in ("100", "DE", "FR")]
+    assert old.compile_cases(rows).choose(scope_of(x=100)).cases == ()
+    assert list(old.format.noted) == [("equality", "body.x")]
