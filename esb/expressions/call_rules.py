@@ -40,7 +40,9 @@ def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
 def as_optional(node: Any) -> Any:
     """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
     if isinstance(node, Call) and node.name in ("first", "last", "minBy", "maxBy"):
-        return Macro(name="optional", operand=node, start=node.start, end=node.end, type="optional_type", rules=node.rules)
+        return Macro(
+            name="optional", operand=node, start=node.start, end=node.end, type="optional_type", rules=node.rules
+        )
     return node
 
 

@@ -60,7 +60,8 @@ class Environment:
         format: ConfigFormat | None = None,
         secrets: Secrets | None = None,
     ) -> None:
-        self.format: Final = format or ConfigFormat()
+        is_of_messages = variables is None or not variables.isdisjoint(VARIABLES)
+        self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
         self.budget: Final = budget
         self.zone: Final = zone
         self.variables: Final = VARIABLES if variables is None else variables
