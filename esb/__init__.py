@@ -117,6 +117,7 @@ from esb.plugin.interfaces import (
     value_for_missing,
 )
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
+from esb.plugin.miss_log import MissLog
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.option_types import (
     Duration,
@@ -212,6 +213,7 @@ __all__ = [
     "MaybeSent",
     "Message",
     "MessageError",
+    "MissLog",
     "MissingField",
     "Move",
     "NameTemplate",

@@ -32,6 +32,15 @@ def find_similar_name(name: str, owner: Any, owner_name: str = "") -> str:
     return str(holders[0]) if is_wrapper and len(holders) == 1 else ""
 
 
+@lru_cache(4096)
+def is_misspelling(name: str, other: str) -> bool:
+    """Whether a name may be another one with a typing error, or with other capitals, prefix or `@`. `Line1` and `Line2`
+    are two fields."""
+    one, two = _letters(name.removeprefix("@")), _letters(other.removeprefix("@"))
+    has_same_digits = list(filter(str.isdigit, one)) == list(filter(str.isdigit, two))
+    return one == two or (has_same_digits and not one.isdigit() and _is_typo(two, one))
+
+
 @lru_cache(1024)
 def is_list_of(owner: str, name: str) -> bool:
     """Whether a name is that of a list of the other: `Lines`, `OrderLines`, `LineList` or `ArrayOfLine` of `Line`."""

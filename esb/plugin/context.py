@@ -276,7 +276,8 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.template(text)
 
     def text_template(self, text: str, format: TextFormat) -> Any:
-        """Compiles a template that may have blocks. It has `fill(message)` and `programs`. Raises OptionError with
+        """Compiles a template that may have blocks. It has `fill(message)`, `programs` and `add_reads`. Raises
+        OptionError with
         the offset of the fault."""
         return self.services.text_template(text, format)
 

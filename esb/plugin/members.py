@@ -143,6 +143,8 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """The paths of the body that the step reads. `esb explain` names the other fields as never used."""
     programs: Sequence[Any] = ()
     """The `programs` of its `Context.text_template`. `esb check` finds the unset variables in them."""
+    add_reads: Callable[[Any], None] | None = None
+    """The `add_reads` of its `Context.text_template`. With it esb names the template's unused and misspelt fields."""
     allows_bad: Callable[[int, int], bool] | None = None
     """A split: whether a message goes on when so many of its parts, out of so many, would be quarantined."""
     key_ends: Callable[[], Mapping[str, float]] | None = None
@@ -151,7 +153,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     _rules: ClassVar[Mapping[str, Rule]] = {
         "blocking": _TRUTH, "foreign": _TRUTH, "stores_bodies": _TRUTH, "contract": _CONTRACT,
         "explain_result": _METHOD, "fields_read": _METHOD, "allows_bad": _METHOD, "key_ends": _METHOD,
-        "apply_with_version": _METHOD,
+        "apply_with_version": _METHOD, "add_reads": _METHOD,
         "apply_with_notes": _METHOD, "programs": Rule("a list", lambda value: isinstance(value, list)),
     }  # fmt: skip
 

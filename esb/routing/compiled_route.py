@@ -10,6 +10,7 @@ from typing import Any, Literal, Protocol
 
 from msgspec import Struct
 
+from esb.config.lint.step_reads import reads_of_step
 from esb.config.model import (
     CaseSpec,
     ComponentSpec,
@@ -26,6 +27,7 @@ from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
+from esb.expressions.body_reads import Read
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
@@ -71,6 +73,8 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     codec_traits: frozenset[Trait]
     members: StepMembers
     fold_members: FoldMembers
+    reads: tuple[Read, ...] = ()
+    """The fields of the body that it reads."""
 
 
 class Placeholder(Struct, frozen=True):
@@ -442,6 +446,7 @@ class RouteCompiler:
             codec_traits=spec.codec_traits,
             members=members,
             fold_members=fold_members,
+            reads=reads_of_step(spec, self._config, self._environment, members),
             foreign=members.foreign,
             blocking=spec.component.blocking or members.blocking or "packed" in spec.codec_traits,
             request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}

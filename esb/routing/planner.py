@@ -21,6 +21,7 @@ from esb.message.masking import Mask
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
 from esb.plugin.sources import Version
+from esb.routing.absence_watch import AbsenceWatch
 from esb.routing.compiled_route import (
     STAGED_KINDS,
     CompiledCase,
@@ -40,6 +41,7 @@ from esb.routing.message_keys import (
 )
 from esb.routing.probe_mark import NOT_SENT, mark_headers
 from esb.routing.recipient_list import RecipientList
+from esb.routing.route_reads import CASES
 from esb.routing.row_use import note_missed
 from esb.routing.step_runner import (
     OUTCOME_STATES,
@@ -145,7 +147,7 @@ class Planner:
         self._group = group
         self.listener: PlanListener | None = None  # for plans that are made without a listener of their own
         mask = Mask(hidden_fields(route))
-        self._steps = StepRunner(route.spec.bad, self.scope, route.numberings, mask)
+        self._steps = StepRunner(route.spec.bad, self.scope, route.numberings, mask, AbsenceWatch(route))
         self._recipients = RecipientList(route, self._steps, self.scope, stand_in, mask)
         self._encoder = DecisionEncoder()
         self._leading_steps = () if route.streaming else route.steps[: route.prefix_length]
@@ -467,6 +469,8 @@ class Planner:
         """The indexes of the true cases."""
         scope = self.scope(message)
         context.decisions.step = "cases"
+        if CASES in self._steps.watch.points:
+            self._steps.note_absences(CASES, message, context)
         try:
             routed = self.route.router.route(scope)
         except MessageError as error:

@@ -164,6 +164,8 @@ class RecipientList:
         receiver = probe_target(target, headers, self._stand_in) if is_probe else target
         body, media = self.encode_body(message, context)
         has_values = receiver.placeholders or receiver.order_by is not None
+        if has_values and target.name in self._steps.watch.points:
+            self._steps.note_absences(target.name, message, context)
         values, order_key = self._placeholder_values(receiver, message) if has_values else ({}, None)
         if response is not None and receiver.name == target.name:
             values = {**values, **self._response_marks(response, message)}

@@ -22,11 +22,13 @@ from esb.plugin.interfaces import Dropped, Parked, Version
 from esb.plugin.numbering import Numbering
 from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.plugin.watchdog import name_if_slow
+from esb.routing.absence_watch import AbsenceWatch
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.routing.content_router import RoutingDecision
 from esb.routing.decimal_marks import NO_MARKS
 from esb.routing.log_extras import about_message
 from esb.routing.masked_text import masked_error, with_message
+from esb.routing.route_reads import PointKey
 from esb.routing.unnumbered import refuse_hidden_places
 from esb.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
 
@@ -229,7 +231,7 @@ class AnsweredStep:
 
 class StepRunner:
     """Runs steps. `default_outcome` decides about bad data where a step has no `bad`; `scope` creates the variables;
-    `mask` hides the route's hidden fields."""
+    `mask` hides the route's hidden fields; `watch` reports the names that no message has."""
 
     def __init__(
         self,
@@ -237,7 +239,9 @@ class StepRunner:
         scope: Callable[[Message], MessageScope],
         numberings: Mapping[str, Numbering],
         mask: Mask,
+        watch: AbsenceWatch,
     ) -> None:
+        self.watch = watch
         self._mask = mask
         self._numberings = numberings
         self._default_outcome = default_outcome
@@ -259,10 +263,12 @@ class StepRunner:
         Invalid is raised."""
         context.decisions.step = step.name
         try:
-            if step.condition is not None and not self._is_condition_true(step, message):
+            if step.condition is not None and not self._is_condition_true(step, message, context):
                 if context.listener is not None:
                     context.listener.on_step(step, message, None)
                 return (message,)
+            if id(step) in self.watch.points:
+                self.note_absences(id(step), message, context)
             given = _copy_for_plugin(message) if step.foreign else message
             if step.inner:
                 result = step.step.around(given, partial(self._run_inner, step, context))
@@ -330,8 +336,15 @@ class StepRunner:
                 step, message, TypeError("it changed the body in place; give message.with_body(...)")
             )
 
-    def _is_condition_true(self, step: CompiledStep, message: Message) -> bool:
+    def note_absences(self, key: PointKey, message: Message, context: PlanContext) -> None:
+        """Shows the message to the watch at one of its points."""
+        if notes := self.watch.notes_at(key, message):
+            context.decisions.notes = tuple(dict.fromkeys((*context.decisions.notes, *notes)))
+
+    def _is_condition_true(self, step: CompiledStep, message: Message, context: PlanContext) -> bool:
         assert step.condition is not None
+        if id(step.condition) in self.watch.points:
+            self.note_absences(id(step.condition), message, context)
         value = step.condition.truth(self._scope(message))
         if not isinstance(value, bool):
             raise Invalid(f"the if of step {step.name} is {value!r:.40}, not true or false", code="M253")

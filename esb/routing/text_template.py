@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from esb.errors import ExpressionError, MessageError, OptionError
 from esb.expressions import Environment, ExpressionProblems, Program
+from esb.expressions.body_reads import BODY, ReadCollector, Variables
 from esb.expressions.escaping import placeholder_text
 from esb.expressions.lexer import tokenize
 from esb.message.message import Message
@@ -78,6 +79,10 @@ class TextTemplate:
         """The text for a message. Raises MessageError."""
         return _fill(self._nodes, self._scope(message))
 
+    def add_reads(self, collector: ReadCollector) -> None:
+        """Gives the collector the fields of the body that the template reads."""
+        _add_reads(self._nodes, collector, BODY)
+
     def _compile(self, depth: int, *, has_item: bool) -> tuple[list[Node], Token | None]:
         """The nodes up to the next `else` or `end`, and that tag."""
         nodes: list[Node] = []
@@ -116,6 +121,18 @@ class TextTemplate:
         except ExpressionProblems as problems:
             raise _located(problems, token.offset) from None
         return self.programs[-1]
+
+
+def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Variables) -> None:
+    for node in (node for node in nodes if not isinstance(node, str)):
+        inner = variables
+        if isinstance(node, Block) and node.kind == "each":
+            inner = {**variables, "item": collector.items(node.program.tree, variables)}
+        else:
+            collector.use(node.program.tree, variables)
+        if isinstance(node, Block):
+            _add_reads(node.nodes, collector, inner)
+            _add_reads(node.otherwise, collector, variables)
 
 
 def _tokens(text: str) -> Iterator[Token]:

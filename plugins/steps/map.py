@@ -19,8 +19,6 @@ class CompiledMap(Protocol):
 
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None: ...
 
-    def reads(self) -> frozenset[str]: ...
-
     @property
     def plain(self) -> bool: ...
 
@@ -35,13 +33,12 @@ class MapOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Map:
-    """Applies the map. A replaced body has no format, so a `write` must follow. `reads` returns the fields it uses."""
+    """Applies the map. A replaced body has no format, so a `write` must follow."""
 
     def __init__(self, mapping: CompiledMap, into: TreePath | None, *, attributes: bool | str | None = True) -> None:
         self._attributes = attributes
         self._mapping = mapping
         self._into = into
-        self.fields_read = mapping.reads
 
     def apply(self, message: Message) -> Sequence[Message]:
         into = self._into

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
-from esb_plugins.steps.path_reach import MissLog, describe_misses, miss_notes
+from esb_plugins.steps.path_reach import describe_misses, miss_notes
 from msgspec import Struct
 
-from esb import Component, Context, Headers, Message, MessageError, OptionError, StepEffect, TreePath, hook
+from esb import Component, Context, Headers, Message, MessageError, MissLog, OptionError, StepEffect, TreePath, hook
 
 
 class RemoveOptions(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from decimal import Decimal
 from typing import Any
 
-from esb_plugins.steps.path_reach import MissLog, describe_misses, miss_notes
+from esb_plugins.steps.path_reach import describe_misses, miss_notes
 from msgspec import UNSET, Struct
 
 from esb import (
@@ -17,6 +17,7 @@ from esb import (
     Headers,
     Message,
     MessageError,
+    MissLog,
     Optional,
     OptionError,
     Program,

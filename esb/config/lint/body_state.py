@@ -232,6 +232,8 @@ class BodyFlow:
         elif body.added_rows:
             for text, place in expressions_in(step):
                 self._check_added_rows(text, place, body, template=isinstance(text, Template))
+        if body.fields is not None:
+            self._fields.check_items(step, body.fields, self._prefix)
 
     def _check_added_rows(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
         for program in self._expressions.parse_all(text, template) if body.added_rows else ():

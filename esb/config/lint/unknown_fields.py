@@ -12,11 +12,13 @@ from msgspec.structs import replace
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.lint.contract_shape import UNKNOWN_SHAPE, Shape, TextShape, has_names_for_numbers, read_shape
 from esb.config.lint.fields_read import FieldPath, fields_read, path_of
+from esb.config.lint.unknown_items import unknown_names
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics, closest_name
 from esb.errors import ConfigError
+from esb.expressions.body_reads import Read
 from esb.expressions.operator_types import conversion_hint, describe_type, result_type
 from esb.expressions.syntax_tree import Call, children, field_text
 from esb.message.tree_path import TreePath
@@ -87,6 +89,7 @@ class FieldAccessChecker:
         self._maps = config.maps
         self._diagnostics = diagnostics
         self._expressions = expressions
+        self._reported: set[Place] = set()
         self._shapes: dict[str, Shape | None] = {}
 
     @cached_property
@@ -154,6 +157,21 @@ class FieldAccessChecker:
         guarded = {path.keys for _, path in found if path.guarded}
         for begin, path in found:
             self._check_path(located, body, begin, path._replace(negated=path.negated and path.keys not in guarded))
+        collector = self._expressions.new_collector()
+        collector.place = located.place
+        collector.add_programs(self._expressions.parse_all(located.text, located.is_template))
+        self._check_reads(collector.reads, body, located.prefix)
+
+    def check_items(self, step: StepSpec, body: KnownFields, prefix: str) -> None:
+        """Warns of unknown names that a step reads through `item` and through variables. Call it after `check`."""
+        collector = self._expressions.new_collector()
+        collector.add_step(step)
+        self._check_reads(collector.reads, body, prefix)
+
+    def _check_reads(self, reads: Sequence[Read], body: KnownFields, prefix: str) -> None:
+        for place, text, hint in unknown_names(reads, body.shape):
+            if place not in self._reported:
+                self._diagnostics.warn(place, "W471", f"{prefix}{body.origin} {text}", hint)
 
     def check_types(self, located: LocatedText, body: KnownFields) -> None:
         """Warns of comparisons that are never true, since the map or the format gives the field another type."""
@@ -200,6 +218,7 @@ class FieldAccessChecker:
         hint = (
             f'did you mean "{near}"?' if near else f"it has {', '.join(sorted(shape.fields)[:12]) or 'no fields here'}"
         )
+        self._reported.update([located.place] if shape.closed or near else ())
         if shape.closed:
             message = f'{located.prefix}{body.origin} has no field "{key}" here'
             self._diagnostics.add(located.place, "E216", message, hint, offset=offset)

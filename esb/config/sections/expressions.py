@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
+from esb.config.lint.step_reads import StepReads
 from esb.config.lint.table_columns import missing_in_calls
 from esb.config.model import Config, Place
 from esb.config.sections.lookups import expression_functions
@@ -103,6 +104,10 @@ class ExpressionChecker:
             return [] if found is None else [found]
         filled = self.parse_template(text)
         return [] if filled is None else [part for part in filled.segments if not isinstance(part, str)]
+
+    def new_collector(self) -> StepReads:
+        """A collector for the fields of the body that texts read."""
+        return StepReads(self._config, self._environments["item"])
 
     def parse_in_any_scope(self, text: str, template: bool) -> list[Program]:
         """Like `parse_all`, also for an expression over an item or over a response."""

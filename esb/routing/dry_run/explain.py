@@ -21,8 +21,10 @@ from esb.message.message import Message, MessageScope
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.routing.dry_run.explain_lines import ExplainLine, ExplainWriter
+from esb.routing.dry_run.field_findings import FieldFindings, builds_body
 from esb.routing.dry_run.replan import Replanner, ReplanResult
 from esb.routing.previews import previewing
+from esb.routing.route_reads import CASES, PointKey
 from esb.routing.step_runner import PlanListener
 from esb.store.records import NewDelivery, OpenMessage
 
@@ -92,8 +94,10 @@ def _explain(
     mask = mask if clear else mask.with_values_of(row.body, row.headers, source=row.source)
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()
+    listener = FirstPartListener(writer, outputs, FieldFindings(route))
     with previewing():
-        result = replanner.plan(row, FirstPartListener(writer, outputs), outcomes.add)
+        result = replanner.plan(row, listener, outcomes.add)
+    listener.add_findings()
     for handed in result.inner:
         writer.lines.append(_made_line(result, handed))
     writer.lines += outcomes.lines()
@@ -168,12 +172,28 @@ def _destination(route: str) -> str:
 
 
 class FirstPartListener(PlanListener):
-    """Passes on the events of the whole message and of its first part only."""
+    """Passes on the events of the whole message and of its first part only. The findings about fields are made of all
+    parts, since an optional field may be in any of them."""
 
-    def __init__(self, writer: ExplainWriter, outputs: PlanListener) -> None:
+    def __init__(self, writer: ExplainWriter, outputs: PlanListener, findings: FieldFindings) -> None:
+        self._findings = findings
+        self._line_counts: dict[PointKey, int] = {}
         self._writer = writer
         self._outputs = outputs
         self._index = 0
+
+    def add_findings(self) -> None:
+        """Puts the findings of each point behind its first lines."""
+        found = [(count, list(self._findings.take(key))) for key, count in self._line_counts.items()]
+        for count, findings in reversed(found):
+            self._writer.insert(count, findings)
+
+    def _reach(self, key: PointKey, message: Message, *, builds: bool = False) -> None:
+        self._reach_with(key, message.body if message.tree is None else message.tree, message.format, builds=builds)
+
+    def _reach_with(self, key: PointKey, tree: Any, format: str, *, builds: bool = False) -> None:
+        self._findings.add(key, tree, format, builds=builds)
+        self._line_counts.setdefault(key, len(self._writer.lines))
 
     def _is_first(self, part: Mapping[str, Any] | None) -> bool:
         if part is None:
@@ -185,6 +205,10 @@ class FirstPartListener(PlanListener):
         if self._is_first(before.part):
             self._writer.on_step(step, before, after)
             self._outputs.on_step(step, before, after)
+        if step.condition is not None:
+            self._reach(id(step.condition), before)
+        if after is not None:
+            self._reach(id(step), before, builds=isinstance(after, Sequence) and builds_body(step))
 
     def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
         self._writer.on_waived(step, waivers)
@@ -192,10 +216,12 @@ class FirstPartListener(PlanListener):
     def on_stopped(self, step: CompiledStep, message: Message) -> None:
         if self._is_first(message.part):
             self._writer.on_stopped(step, message)
+        self._reach(id(step), message)
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
         if self._is_first(scope["part"]):
             self._writer.on_cases(route, scope, taken)
+        self._reach_with(CASES, scope["body"], scope.format)
 
     def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
         if self._is_first(scope["part"]):
@@ -204,11 +230,13 @@ class FirstPartListener(PlanListener):
     def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
         if self._is_first(scope["part"]):
             self._writer.on_choice(choice, scope, names)
+        self._reach_with(id(choice), scope["body"], scope.format)
 
     def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
         if self._is_first(message.part):
             self._writer.on_delivery(message, delivery)
             self._outputs.on_delivery(message, delivery)
+        self._reach(delivery.target, message)
 
 
 def retry_policy_text(config: Config, route: str, target: str) -> str:

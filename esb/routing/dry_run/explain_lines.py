@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 from msgspec import Struct, to_builtins
 
-from esb.config.contracts import field_path
 from esb.config.contracts.waivers import Waiver
 from esb.config.lint.contract_shape import Shape, read_shape
 from esb.config.model import Config
@@ -15,16 +14,13 @@ from esb.errors import EsbError, MessageError, describe
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, planned_values
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
-from esb.message.tree_path import TreePath
 from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import Duration
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
+from esb.routing.dry_run.field_findings import join_paths, leaf_paths
 from esb.routing.masked_text import with_message
 from esb.routing.step_runner import PlanListener
 from esb.store.records import NewDelivery
-
-_MAX_FIELDS: Final = 12
-"""Fields that one line names at most."""
 
 Path = tuple[str, ...]
 
@@ -77,10 +73,12 @@ class ExplainWriter(PlanListener):
         if isinstance(after, MessageError) and len(after.errors) > 1:
             found = [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
             self.lines += found
-        reads = step.members.fields_read
-        if reads is not None and isinstance(after, Sequence):
+        if isinstance(after, Sequence) and (step.effect.map is not None or step.members.fields_read is not None):
             self._after_map = True
-            self._add_unused_fields(reads(), before.body)
+
+    def insert(self, index: int, findings: Iterable[tuple[str, str]]) -> None:
+        """Inserts findings about fields in front of the line with this index."""
+        self.lines[index:index] = [ExplainLine("map", name, self._mask.values(text)) for name, text in findings]
 
     def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
         self.lines.append(ExplainLine("step", step.name, "; ".join(map(str, waivers)), True))
@@ -94,13 +92,6 @@ class ExplainWriter(PlanListener):
             text, is_ok = f"{_error_name(error)} {self._mask.text(describe(error))}", False
         self.lines.append(ExplainLine("step", step.name, text, is_ok))
 
-    def _add_unused_fields(self, reads: Iterable[str], body: Any) -> None:
-        """Adds a line with the message's fields that a map does not use."""
-        used = {path.keys for path in map(_body_path, reads) if path is not None}
-        unused = [path for path in leaf_paths(body) if not any(_is_prefix(path, other) for other in used)]
-        if unused:
-            self.lines.append(ExplainLine("map", "never used", _join_paths(unused)))
-
     def _add_unset_fields(self, step: CompiledStep, message: Message) -> None:
         """Adds a line with the fields that a contract or a format's columns declare and the map before did not set."""
         self._after_map = False
@@ -111,7 +102,7 @@ class ExplainWriter(PlanListener):
             if not any(_is_prefix(path, other) for other in present)
         ]
         if unset:
-            self.lines.append(ExplainLine("map", "never set", _join_paths(unset)))
+            self.lines.append(ExplainLine("map", "never set", join_paths(unset)))
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
         for index in range(len(route.cases)):
@@ -186,32 +177,9 @@ def _error_name(error: BaseException) -> str:
     return error.code if isinstance(error, EsbError) else f"{type(error).__name__}:"
 
 
-def _join_paths(paths: Sequence[Path]) -> str:
-    more = f" and {len(paths) - _MAX_FIELDS} more" if len(paths) > _MAX_FIELDS else ""
-    return ", ".join(field_path(path) for path in paths[:_MAX_FIELDS]) + more
-
-
-def _body_path(text: str) -> TreePath | None:
-    try:
-        return TreePath.parse(text, ("body",))
-    except ValueError:
-        return None
-
-
 def _is_prefix(one: Path, other: Path) -> bool:
     """Whether one path is the beginning of the other."""
     return all(first == second for first, second in zip(one, other, strict=False))
-
-
-def leaf_paths(tree: Any, above: Path = ()) -> Iterator[Path]:
-    """Yields the path of each value in a plain tree once. List elements have the path of their list."""
-    if isinstance(tree, Mapping) and tree:
-        for key, value in tree.items():
-            yield from leaf_paths(value, (*above, str(key)))
-    elif isinstance(tree, list) and tree:
-        yield from dict.fromkeys(path for item in tree for path in leaf_paths(item, above))
-    elif above:
-        yield above
 
 
 def _expected_fields(step: CompiledStep, body: Any) -> Iterator[Path]:

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import count
 from typing import Any, Final
 
-from esb_plugins.steps.path_reach import MissLog, describe_misses, miss_notes
+from esb_plugins.steps.path_reach import describe_misses, miss_notes
 from esb_plugins.steps.protect import values
 from esb_plugins.steps.protect.places import replace_values
 from msgspec import Struct
@@ -24,6 +24,7 @@ from esb import (
     Keys,
     Message,
     MessageError,
+    MissLog,
     NotReady,
     OptionError,
     Sample,

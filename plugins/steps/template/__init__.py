@@ -50,6 +50,7 @@ class FillTemplate:
         self._template = template
         self._into = None if options.into is None else TreePath.field(options.into, "into")
         self.programs = template.programs
+        self.add_reads = template.add_reads
         is_text = options.format in ("text", "html")
         self._codec = context.codec("text", {"encoding": str(options.encoding)})
         self._reader = None if is_text else context.codec(options.format, _reading(options))

@@ -1,0 +1,92 @@
+"""The fields of the body that a step reads: in its options, its map and its decision table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from esb.config.model import Config, StepSpec
+from esb.config.sections.option_values import leaves
+from esb.expressions import Environment, ExpressionProblems, Program
+from esb.expressions.body_reads import BODY, COMPUTED, Origin, Read, ReadCollector, Value, Variables
+from esb.message.tree_path import TreePath, chooses_items
+from esb.plugin.members import StepMembers
+from esb.plugin.option_types import Expression, Template
+
+PART_OPTIONS = ("once", "keys")
+"""The options of a split that read its parts."""
+
+
+def reads_of_step(
+    step: StepSpec, config: Config, environment: Environment, members: StepMembers = StepMembers()
+) -> tuple[Read, ...]:
+    """The reads of a step, without those of its `if` and its inner steps. `members` are those of the opened step."""
+    collector = StepReads(config, environment)
+    collector.add_step(step)
+    if members.add_reads is not None:
+        members.add_reads(collector)
+    for text in () if members.fields_read is None else members.fields_read():
+        with suppress(ValueError):
+            collector.use_value(frozenset({Origin(TreePath.parse(text, ("body",)).keys)}))
+    return collector.reads
+
+
+class StepReads(ReadCollector):
+    """Collects the reads of texts of the configuration. An invalid text has none."""
+
+    def __init__(self, config: Config, environment: Environment) -> None:
+        super().__init__()
+        self._config = config
+        self._environment = environment
+
+    def add_step(self, step: StepSpec) -> None:
+        for path, value in leaves(step.options):
+            self.place = (*step.place, step.component.name if path[0] == step.component.main else path[0], *path[1:])
+            if isinstance(value, Template) and not (step.effect.body == "parts" and path[0] in PART_OPTIONS):
+                with suppress(ExpressionProblems):
+                    self.add_programs(self._environment.compile_template(value).segments)
+            elif isinstance(value, Expression):
+                self.use_value(self._follow_text(value, {**BODY, "item": self._chosen_item(str(path[-1]))}))
+        if (decision := self._config.decisions.get(step.effect.decision or "")) is not None:
+            for column, text in decision.when.items():
+                self.place = ("decision", decision.name, "when", column)
+                self.use_value(self._follow_text(text, BODY))
+        if step.effect.map is not None:
+            self.add_map(step.effect.map, BODY)
+
+    def add_programs(self, programs: Iterable[Program | str]) -> None:
+        """Adds the reads of expressions, or of the segments of a template."""
+        for program in programs:
+            if isinstance(program, Program):
+                self.use(program.tree)
+
+    def _follow_text(self, text: str, variables: Variables, *, is_list: bool = False) -> Value:
+        try:
+            tree = self._environment.compile(text).tree
+        except ExpressionProblems:
+            return COMPUTED
+        return self.items(tree, variables) if is_list else self.follow(tree, variables)
+
+    def _chosen_item(self, text: str) -> Value:
+        """The `item` of a path with choices, which also read the fields that they compare."""
+        if not (text.startswith("body") and chooses_items(text)):
+            return COMPUTED
+        path = TreePath.parse(text, ("body",), choices=True)
+        for at, choice in path.choices:
+            self.use_value(frozenset({Origin((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
+        return frozenset({Origin(path.keys[: path.choices[-1][0]])})
+
+    def add_map(self, name: str, variables: Variables, within: tuple[str, ...] = ()) -> None:
+        spec = self._config.maps.get(name)
+        if spec is None:
+            return
+        for path, value in leaves(spec.fields):
+            self.place = ("map", name, *path)
+            if path[-1] == "each":
+                items = self._follow_text(value, variables, is_list=True)
+                table = spec.fields
+                for key in path[:-1]:
+                    table = table[key]
+                self.add_map(table["map"], {**variables, "item": items})
+            elif isinstance(value, str) and path[-1] not in ("map", "text"):
+                self.use_value(self._follow_text(value, variables))

@@ -1,0 +1,114 @@
+"""Holds the reads of expressions against a body: the names that it lacks, and the fields that nothing uses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from esb.expressions.body_reads import ANY_KEY, Keys, Read
+from esb.message.absent_list import is_misspelling
+from esb.message.element_text import TEXT_KEY
+from esb.message.tree_rules import TreeRules
+
+_MAX_COMPARED_NAMES: Final = 300
+
+
+class Absence(NamedTuple):
+    """A path that a body lacks. `meant` is the field beside its last name that is probably meant, or "". `is_list`: a
+    loop has no items because of it. `is_expected`: an expression says that it may be missing."""
+
+    path: Keys
+    meant: str
+    is_list: bool
+    is_expected: bool
+
+
+class BodyUse:
+    """All reads of one body, from the step that makes it to the one that replaces it."""
+
+    def __init__(self, reads: Iterable[Read] = ()) -> None:
+        self._named: set[Keys] = set()
+        self._guarded: set[Keys] = set()
+        self._whole: set[Keys] = set()
+        self.add(reads)
+
+    def add(self, reads: Iterable[Read]) -> None:
+        for read in reads:
+            self._named.update(path[:end] for path in read.paths for end in range(1, len(path) + 1))
+            self._guarded.update(read.paths if read.is_guarded else ())
+            self._whole.update(read.paths if read.use == "value" else ())
+
+    def unused(self, leaves: Iterable[Keys]) -> list[Keys]:
+        """The paths of single values that no expression reads."""
+        whole = [path for path in self._whole if ANY_KEY in path]
+        named = [path for path in self._named if ANY_KEY in path[:-1]]
+        return [
+            leaf
+            for leaf in leaves
+            if leaf not in self._named
+            and self._whole.isdisjoint(leaf[:end] for end in range(len(leaf) + 1))
+            and not any(_matches(path, leaf[: len(path)]) for path in whole)
+            and not any(_matches(path, leaf) for path in named)
+        ]
+
+    def is_guarded(self, path: Keys) -> bool:
+        """Whether an expression says that the field may be missing."""
+        return path in self._guarded
+
+    def item_fields(self, path: Keys) -> set[str]:
+        """The fields that expressions read of the items of a list, without the optional ones if there are others."""
+        below = {named for named in self._named if named[:-1] == path and named[-1] != ANY_KEY}
+        return {named[-1] for named in (below - self._guarded) or below}
+
+    def absences(self, reads: Iterable[Read], tree: Any, rules: TreeRules) -> list[Absence]:
+        """The lists that the tree lacks, and the other names that it lacks beside a similar one."""
+        gaps: dict[Keys, bool] = {}
+        for read in (read for read in reads if read.use != "value" and not is_present(read, tree)):
+            for path in sorted(read.paths):
+                gap = next(path[:end] for end in range(len(path) + 1) if not _has(tree, path[:end]))
+                is_list = read.use == "list" and (gap == path or gap not in self._guarded)
+                if ANY_KEY not in gap and gap[-1] not in (TEXT_KEY, rules.messages):
+                    gaps[gap] = gaps.get(gap, False) or is_list
+        found = (self._absence(gap, tree, is_list=is_list, rules=rules) for gap, is_list in gaps.items())
+        return [absence for absence in found if absence is not None]
+
+    def _absence(self, path: Keys, tree: Any, *, is_list: bool, rules: TreeRules) -> Absence | None:
+        """None too where the owner is empty, since that shows nothing about its names."""
+        beside: dict[Any, Any] = {}
+        for owner in _values_at(tree, path[:-1]):
+            beside.update(owner if isinstance(owner, Mapping) else {})
+        names = [name for name in islice(beside, _MAX_COMPARED_NAMES) if type(name) is str]
+        unread = [name for name in names if (*path[:-1], name) not in self._named]
+        meant = next((name for name in (names if is_list else unread) if is_misspelling(path[-1], name)), "")
+        if is_list and not meant and not rules.numbered:
+            fields, ordered = self.item_fields(path), dict.fromkeys((*unread, *names))
+            lookalikes = (name for name in ordered if all(_has(beside[name], (field,)) for field in fields))
+            meant = next(lookalikes if fields else (name for name in unread if type(beside[name]) is list), "")
+        return Absence(path, meant, is_list, path in self._guarded) if meant or (is_list and beside) else None
+
+
+def is_present(read: Read, tree: Any) -> bool:
+    """Whether the tree has one of the paths of a read, in any item of its lists."""
+    return any(_has(tree, path) for path in read.paths)
+
+
+def _has(tree: Any, path: Keys) -> bool:
+    return not path or any(True for _ in _values_at(tree, path, is_flat=False))
+
+
+def _values_at(tree: Any, path: Keys, *, is_flat: bool = True) -> Iterator[Any]:
+    """The values at a path. With `is_flat` a list at its end gives its items."""
+    if isinstance(tree, list) and (path or is_flat):
+        for item in tree:
+            yield from _values_at(item, path, is_flat=is_flat)
+    elif not path:
+        yield tree
+    elif isinstance(tree, Mapping):
+        for key in tree if path[0] == ANY_KEY else path[:1]:
+            if key in tree:
+                yield from _values_at(tree[key], path[1:], is_flat=is_flat)
+
+
+def _matches(pattern: Keys, path: Sequence[str]) -> bool:
+    return len(pattern) == len(path) and all(key in (name, ANY_KEY) for key, name in zip(pattern, path, strict=True))

@@ -1,0 +1,212 @@
+"""Follows the fields of the body through expressions: into loops, variables, sorted lists and groups.
+
+A path has no indexes, so the items of a list have the path of their list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final, Literal, NamedTuple
+
+from esb.expressions.functions import STANDARD
+from esb.expressions.macros import FOLDS
+from esb.expressions.syntax_tree import (
+    Call,
+    Constant,
+    Index,
+    ListLiteral,
+    Macro,
+    MapLiteral,
+    Name,
+    Select,
+    Ternary,
+    children,
+)
+
+Keys = tuple[str, ...]
+ANY_KEY: Final = "\0"
+"""Stands for every name in a path."""
+
+
+class Origin(NamedTuple):
+    """A value is the field of the body at `path`, or it holds that field under the keys `within`."""
+
+    path: Keys
+    within: Keys = ()
+
+
+Value = frozenset[Origin]
+"""The fields that a value may be. A computed value has none."""
+Variables = Mapping[str, Value]
+COMPUTED: Final[Value] = frozenset()
+BODY: Final[Variables] = {"body": frozenset({Origin(())})}
+
+_MAX_ORIGINS: Final = 32
+"""A value that may be more fields is not followed: each computed index doubles their number."""
+_GUARDS: Final = ("has", "default", "optional", "presence")
+_PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+"})
+"""Functions whose result is made of their arguments as they are."""
+_PASS_FIRST: Final = frozenset({"flatten", "slice", "reverse", "first", "last"})
+_ONLY_COUNT: Final = frozenset({"size", "hasValue", "presence"})
+"""Functions that use no field within their argument."""
+
+
+class Read(NamedTuple):
+    """One use of a field, which is at one of `paths`. "name": it is only named; "value": it is used with all fields in
+    it; "list": a loop goes over it. `is_guarded`: the expression says that the field may be missing."""
+
+    paths: frozenset[Keys]
+    use: Literal["name", "value", "list"]
+    is_guarded: bool
+    place: tuple[str | int, ...]
+
+
+class ReadCollector:
+    """Collects the reads of expressions. `place` is that of the current expression in the configuration."""
+
+    def __init__(self) -> None:
+        self.place: tuple[str | int, ...] = ()
+        self._reads: dict[Read, None] = {}
+        self._is_guarded = False
+
+    @property
+    def reads(self) -> tuple[Read, ...]:
+        return tuple(self._reads)
+
+    def use(self, node: Any, variables: Variables = BODY) -> None:
+        """Follows an expression whose value is used as a whole."""
+        self.use_value(self.follow(node, variables))
+
+    def use_value(self, value: Value) -> None:
+        """Notes that a value is used as a whole."""
+        self._add("value", [origin.path for origin in value])
+
+    def items(self, node: Any, variables: Variables) -> Value:
+        """Follows an expression that gives the list of a loop, and returns its items."""
+        value = self.follow(node, variables)
+        self._add("list", [origin.path for origin in value if not origin.within])
+        return value
+
+    def field(self, owner: Value, name: str) -> Value:
+        """A field of a value."""
+        paths = [(*origin.path, name) for origin in owner if not origin.within]
+        self._add("name", paths)
+        held = (Origin(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
+        return frozenset((*map(Origin, paths), *held))
+
+    def follow(self, node: Any, variables: Variables) -> Value:
+        """Returns the fields that the value of an expression may be. The caller decides how they are used."""
+        value = self._follow(node, variables)
+        if len(value) <= _MAX_ORIGINS:
+            return value
+        self.use_value(value)
+        return COMPUTED
+
+    def _follow(self, node: Any, variables: Variables) -> Value:
+        match node:
+            case Name(name=name):
+                return variables.get(name, COMPUTED)
+            case Select(field=name) | Index(index=Constant(value=str(name))):
+                with self._guarded(node.optional):
+                    return self.field(self.follow(node.operand, variables), name)
+            case Index():
+                return self._item(node, variables)
+            case Call():
+                return self._call(node, variables)
+            case Macro():
+                return self._macro(node, variables)
+            case Ternary():
+                self.use(node.condition, variables)
+                return self._any_of((node.yes, node.no), variables)
+            case ListLiteral(items=items):
+                return self._any_of(items, variables)
+            case MapLiteral(entries=entries):
+                return COMPUTED.union(*(self._entry(key, value, variables) for key, value in entries))
+        return self._computed(children(node), variables)
+
+    def _add(self, use: Literal["name", "value", "list"], paths: Iterable[Keys]) -> None:
+        if found := frozenset(paths):
+            self._reads[Read(found, use, self._is_guarded, self.place)] = None
+
+    @contextmanager
+    def _guarded(self, is_guarded: bool) -> Iterator[None]:
+        before, self._is_guarded = self._is_guarded, self._is_guarded or is_guarded
+        yield
+        self._is_guarded = before
+
+    def _any_of(self, nodes: Iterable[Any], variables: Variables) -> Value:
+        return COMPUTED.union(*(self.follow(node, variables) for node in nodes))
+
+    def _computed(self, nodes: Iterable[Any], variables: Variables) -> Value:
+        for node in nodes:
+            self.use(node, variables)
+        return COMPUTED
+
+    def _entry(self, key: Any, value: Any, variables: Variables) -> Value:
+        self.use(key, variables)
+        name = key.value if isinstance(key, Constant) and type(key.value) is str else ANY_KEY
+        return held_under(name, self.follow(value, variables))
+
+    def _item(self, node: Index, variables: Variables) -> Value:
+        """A computed index may be a position or any key."""
+        self.use(node.index, variables)
+        with self._guarded(node.optional):
+            owner = self.follow(node.operand, variables)
+        return owner if node.index.type in ("int", "uint") else owner | _any_field(owner)
+
+    def _call(self, node: Call, variables: Variables) -> Value:
+        function, arguments = STANDARD.get(node.name), node.arguments
+        match arguments:
+            case (Macro(variables=(name,), arguments=(ListLiteral(items=(key, _)),)) as pairs, _):
+                if function is not None and function.has_key:
+                    items = self.items(pairs.operand, variables)
+                    self.use(key, {**variables, name: items})
+                    return held_under(ANY_KEY, items) if function.result_type == "map" else items
+            case (subject, Constant(value=None | "") | ListLiteral(items=())) if node.name in ("==", "!="):
+                self.follow(subject, variables)
+                return COMPUTED
+        if node.name in _PASS_ALL or node.name in _ONLY_COUNT:
+            with self._guarded(node.name in _GUARDS):
+                value = self._any_of(arguments, variables)
+            return value if node.name in _PASS_ALL else COMPUTED
+        if node.name in _PASS_FIRST and arguments:
+            return self.follow(arguments[0], variables) | self._computed(arguments[1:], variables)
+        for at, argument in enumerate(children(node)):
+            is_list = function is not None and function.wants_list(at, len(arguments))
+            is_path = isinstance(argument, (Select, Index))
+            self.use_value((self.items if is_list and is_path else self.follow)(argument, variables))
+        return COMPUTED
+
+    def _macro(self, node: Macro, variables: Variables) -> Value:
+        if node.name in _GUARDS:
+            with self._guarded(True):
+                value = self._any_of((node.operand, *node.arguments[:-1]), variables)
+            value |= self._any_of(node.arguments[-1:], variables)
+            return value if node.name in ("default", "optional") else COMPUTED
+        if node.name in ("bind", "optMap", "optFlatMap"):
+            bound = self.follow(node.operand, variables)
+            return self.follow(node.arguments[0], {**variables, node.variables[0]: bound})
+        return self._loop(node, variables) if node.variables else self._computed(children(node), variables)
+
+    def _loop(self, node: Macro, variables: Variables) -> Value:
+        """The last of two variables is an item of a list, or a value of a map."""
+        items = self.items(node.operand, variables)
+        is_pair = len(node.variables) == 2 and node.name not in FOLDS
+        item = items | _any_field(items) if is_pair else items
+        inner = {**variables, **dict.fromkeys(node.variables, COMPUTED), node.variables[-1]: item}
+        if node.name not in ("map", "transformList", "transformMap", "transformMapEntry"):
+            self._computed(node.arguments, inner)
+            return items if node.name == "filter" else COMPUTED
+        self._computed(node.arguments[:-1], inner)
+        result = self.follow(node.arguments[-1], inner)
+        return held_under(ANY_KEY, result) if node.name == "transformMap" else result
+
+
+def held_under(key: str, value: Value) -> Value:
+    """A map that has the value under a key."""
+    return frozenset(Origin(path, (key, *within)) for path, within in value)
+
+
+def _any_field(owner: Value) -> Value:
+    return frozenset(Origin(path, within[1:]) if within else Origin((*path, ANY_KEY)) for path, within in owner)
