@@ -43,7 +43,18 @@ from esb.message.element_text import element_text, key_text
 from esb.message.encoding import as_declared
 from esb.message.file_signatures import refuse_other_format
 from esb.message.line_encoding import LineEncoding
-from esb.message.message import BadPart, Copy, Decoded, Delivery, Headers, HeaderTable, Message, Part, ReplyMark, Told
+from esb.message.message import (
+    BadPart,
+    CaselessHeaders,
+    Copy,
+    Decoded,
+    Delivery,
+    Headers,
+    Message,
+    Part,
+    ReplyMark,
+    Told,
+)
 from esb.message.path_choice import PathChoice
 from esb.message.proto_compiler import compile_proto
 from esb.message.scalar_format import read_moment, spell_moment, spell_number
@@ -156,6 +167,7 @@ __all__ = [
     "BrokerSession",
     "Busy",
     "Caller",
+    "CaselessHeaders",
     "CellType",
     "ClientPool",
     "Clock",
@@ -196,7 +208,6 @@ __all__ = [
     "FrameBuffer",
     "Frames",
     "HeadedCodec",
-    "HeaderTable",
     "HeaderTemplate",
     "Headers",
     "Heartbeat",

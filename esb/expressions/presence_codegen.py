@@ -30,9 +30,8 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
     is_negated = node.rules is not None and compiler.is_condition and id(node) not in compiler.deciding
     notes = rule_of(node) if is_negated else None
     owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes)
-    found = compiler.assign(
-        f"{field} in {owner} if type({owner}) is dict else has_field({owner}, {field})", select, owner
-    )
+    other = f"{field} in {owner}.keys()" if _is_header(select) else f"has_field({owner}, {field})"
+    found = compiler.assign(f"{field} in {owner} if type({owner}) is dict else {other}", select, owner)
     repeated.refuse_several(compiler, select.operand, field, f"not {found}")
     if node.rules is not None:
         has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
@@ -46,7 +45,7 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
 def _found_value(compiler: Compiler, node: Any) -> str:
     """The value of an operand that may be missing. An absent header is None here, elsewhere an empty text."""
     if _is_header(node):
-        return compiler.assign(f"s[{node.operand.name!r}].get({node.field!r})", node)
+        return compiler.assign(f"dict.get(s[{node.operand.name!r}], {node.field!r})", node)
     outer, compiler.missing_depth = compiler.missing_depth, compiler.loop_depth
     found = compiler.value(node)
     compiler.missing_depth = outer

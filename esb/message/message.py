@@ -20,7 +20,7 @@ from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
 
 
-class HeaderTable(dict[str, str]):
+class CaselessHeaders(dict[str, str]):
     """Headers by lower-case name, which are found in any case of letters."""
 
     __slots__ = ()
@@ -34,25 +34,26 @@ class HeaderTable(dict[str, str]):
         return _has_key(self, name) or (type(name) is str and _has_key(self, name.lower()))
 
     def get(self, name: str, default: Any = None, /) -> Any:
-        return super().get(name if _has_key(self, name) else name.lower(), default)
+        found = _get(self, name)
+        return _get(self, name.lower(), default) if found is None else found
 
 
-_has_key = dict[str, str].__contains__
+_has_key, _get = dict[str, str].__contains__, dict[str, str].get
 
 
-class Headers(HeaderTable):
+class Headers(CaselessHeaders):
     """Headers by lower-case name, which are found in any case of letters. A missing header reads as `""`; use `in` to
     test for it."""
 
     __slots__ = ()
 
     def __missing__(self, name: str) -> str:
-        return "" if (lowered := name.lower()) == name else self[lowered]
+        return "" if name.islower() else _get(self, name.lower(), "")
 
 
-def with_header_table(source: Mapping[str, Any]) -> Mapping[str, Any]:
+def with_caseless_headers(source: Mapping[str, Any]) -> Mapping[str, Any]:
     """A `source` whose `headers` are found in any case of letters."""
-    return {**source, "headers": HeaderTable(source["headers"])} if type(source.get("headers")) is dict else source
+    return {**source, "headers": CaselessHeaders(source["headers"])} if type(source.get("headers")) is dict else source
 
 
 class Decoded(Struct, frozen=True):
@@ -311,7 +312,7 @@ class MessageScope(dict[str, Any]):
         message = self._message
         value: Any
         if name == "source":
-            value = with_header_table(without_variables(message.source))
+            value = with_caseless_headers(without_variables(message.source))
         elif name == "local":
             value = message.local
         elif name == "now":

@@ -64,8 +64,8 @@ class RouteReads:
             after = [body for inner in step.inner for body in self._follow(inner, bodies)]
             is_new = not step.inner and (step.effect.body in _NEW_BODIES or step.kind == "fold")
             made = BodyUse(_reads_of(self._part_keys) if step.kind == "split" else ())
-            kept = bodies if step.condition is not None or not (is_new or after) else ()
-            bodies = tuple(dict.fromkeys((*kept, *after, *([made] if is_new else ()))))
+            unchanged = bodies if step.condition is not None or not (is_new or after) else ()
+            bodies = tuple(dict.fromkeys((*unchanged, *after, *([made] if is_new else ()))))
         return bodies
 
     @property

@@ -16,7 +16,7 @@ from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, de
 from esb.expressions import TemplateProgram
 from esb.message.element_text import key_text
 from esb.message.masking import Mask
-from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_header_table
+from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked, Version
 from esb.plugin.numbering import Numbering
@@ -452,7 +452,7 @@ def _add_notes(step: CompiledStep, notes: Sequence[str], decisions: DecisionLog)
 def _copy_for_plugin(message: Message) -> Message:
     """The message with copies of its trees, which a step may change in place."""
     local = copy_tree(message.local) if message.local else {}
-    return message.with_(body=copy_tree(message.body), local=local, source=with_header_table(message.source))
+    return message.with_(body=copy_tree(message.body), local=local, source=with_caseless_headers(message.source))
 
 
 def _with_lower_case_headers(after: Message, before: Message) -> Message:

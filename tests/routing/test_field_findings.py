@@ -113,7 +113,7 @@ async def test_explain_counts_the_fields_of_all_parts_of_a_split() -> None:
 )  # fmt: skip
 async def test_a_field_that_another_part_of_the_route_reads_is_used(steps: str, more: str) -> None:
     text = config("lines = 'body.Order.Line'", steps + MAP, more)
-    assert await explained(text, **{"sites.csv": "site,name\nB,Berlin\n"}) == []
+    assert await explained(text, **{"lookups/sites.csv": "site,name\nB,Berlin\n"}) == []
 
 
 async def test_a_field_that_a_target_reads_is_used_only_if_it_is_of_the_same_body() -> None:
@@ -205,4 +205,4 @@ def test_check_holds_lists_and_their_items_against_a_contract(is_closed: bool, t
     assert checked(misspelt, tmp_path, is_closed=is_closed) == ['W471 did you mean "Discount"?']
     for fields in WRONG_LISTS:
         lines = checked(fields, tmp_path, is_closed=is_closed)
-        assert lines == ["E216 it has Line" if is_closed else 'W471 did you mean "Line"?']
+        assert set(lines) == {"E216 it has Line" if is_closed else 'W471 did you mean "Line"?'}

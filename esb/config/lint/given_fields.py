@@ -154,8 +154,8 @@ class GivenFields:
         return names | {WAIVED_KEY} | ({SOURCE_KEY} if len(route.sources) > 1 else set())
 
 
-def _paths_in(table: Mapping[str, Any], above: Keys) -> Iterator[Keys]:
-    for key, value in table.items():
+def _paths_in(section: Mapping[str, Any], above: Keys) -> Iterator[Keys]:
+    for key, value in section.items():
         yield from _paths_in(value, (*above, key)) if isinstance(value, Mapping) and value else [(*above, key)]
 
 

@@ -84,9 +84,9 @@ class StepReads(ReadCollector):
             self.place = ("map", name, *path)
             if path[-1] == "each":
                 items = self._follow_text(value, variables, is_list=True)
-                table = spec.fields
+                loop = spec.fields
                 for key in path[:-1]:
-                    table = table[key]
-                self.add_map(table["map"], {**variables, "item": items})
+                    loop = loop[key]
+                self.add_map(loop["map"], {**variables, "item": items})
             elif isinstance(value, str) and path[-1] not in ("map", "text"):
                 self.use_value(self._follow_text(value, variables))

@@ -31,10 +31,10 @@ from msgspec.structs import replace
 from esb import (
     Accept,
     Busy,
+    CaselessHeaders,
     Context,
     DeliveryError,
     ExpressionError,
-    HeaderTable,
     Incoming,
     MessageError,
     MissingField,
@@ -231,7 +231,7 @@ class HttpPoller:
 
     def _read_page(self, url: str, response: Response, scope: dict[str, Any]) -> Page:
         """Reads a page, and sets its variables in `scope`. A page that the API has given before has no items."""
-        headers = HeaderTable(response.headers)
+        headers = CaselessHeaders(response.headers)
         scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
         scope["Link"] = next_link(response.headers.get("link", ""))
         items = self._extract_items(scope, response)
