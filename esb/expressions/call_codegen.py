@@ -3,15 +3,20 @@ arguments, so that the usual call pays nothing for the conversion."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Protocol
 
 from esb.expressions import conversion_codegen, presence_codegen
 from esb.expressions import repetition_codegen as repeated
+from esb.expressions.collection_functions import index_in
+from esb.expressions.format_function import format_text, format_values
 from esb.expressions.functions import Function, size
 from esb.expressions.list_functions import reverse
+from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.syntax_tree import Call, Constant, is_new
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE
+from esb.message.tree_rules import TREE_RULES
 
 
 class Compiler(presence_codegen.Compiler, conversion_codegen.Compiler, Protocol):
@@ -34,7 +39,7 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     else:
         arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
         before += [compiler.meter()] if function.wants_meter else []
-        called = f"{compiler.constant(_chosen_call(node, function))}({', '.join([*before, *arguments])})"
+        called = f"{compiler.constant(_chosen_call(compiler, node, function))}({', '.join([*before, *arguments])})"
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
         return compiler.assign(f"{compiler.meter()}.charge_size({called})" if function.counts_size else called, node)
     result = compiler.new_name()
@@ -50,11 +55,23 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     return result
 
 
-def _chosen_call(node: Call, function: Function) -> Any:
+def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
     call = function.call_in_scope or function.call
+    if node.rules is not None and call is format_text:
+        return rule_of(node).choose("format", call, format_values)
+    if call in (reverse, index_in) and repeated.can_repeat(compiler, node.arguments[0]):
+        kind = "list" if call is reverse else "size"  # indexOf searches a text, unless the names show a list
+        use = repeated.list_use(node.arguments[0], repeated.known_origins(compiler), kind=kind)
+        return rule_of(node).choose("one element", call, partial(_with_list_of_one, call, use))
     if node.rules is None or call not in BY_VALUE:
         return call
     return rule_of(node).choose("lists", call, BY_VALUE[call])
+
+
+def _with_list_of_one(call: Any, use: ListUse, scope: Any, meter: Any, value: Any, *others: Any) -> Any:
+    """Calls a function that takes a text or a list. A single XML element may stand for a list."""
+    is_element = type(value) is not list and TREE_RULES[getattr(scope, "format", "")].xml
+    return call(scope, meter, as_list(scope, value, use) if is_element else value, *others)
 
 
 def _tests_text(function: Function) -> bool:

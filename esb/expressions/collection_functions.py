@@ -7,14 +7,16 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.errors import ExpressionError
 from esb.expressions import list_functions as lists
 from esb.expressions.argument_values import count_argument, text_argument
 from esb.expressions.conversions import to_decimal, to_string
 from esb.expressions.functions import Function
+from esb.expressions.no_value import NoValue
 from esb.expressions.operators import DIVISION_CONTEXT, Meter, TypeMismatch
+from esb.expressions.spellings import mark_of_scope
 from esb.expressions.text_functions import index_of
 from esb.expressions.tree_access import KeyAbsent, wrap_optional
+from esb.expressions.value_lists import extreme_by, filled_items
 from esb.message.element_text import element_text, operand_text
 from esb.message.value_rules import has_no_value, key_of
 
@@ -38,7 +40,7 @@ def _entries(meter: Meter, value: Any, function: str, argument: int = 0) -> Mapp
 def _keys_of(scope: Any, meter: Meter, items: Sequence[Any]) -> Iterator[str]:
     """The key of each item. Items with one key are equal, however they are spelled."""
     meter.charge(len(items))
-    mark = getattr(scope, "decimal_mark", "")
+    mark = mark_of_scope(scope)
     return (meter.charge_size(key_of(item, mark)) for item in items)
 
 
@@ -93,20 +95,6 @@ def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: Any) 
     return list(firsts.values())
 
 
-def min_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: Any) -> Any:
-    """`list.minBy(x, x.field)`: the first item with the least key, in the order of `sortBy`."""
-    if not pairs:
-        raise KeyAbsent(pairs, 0)
-    return lists.sort_by(scope, meter, pairs, as_texts)[0]
-
-
-def max_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: Any) -> Any:
-    """`list.maxBy(x, x.field)`: the first item with the greatest key, in the order of `sortBy`."""
-    if not pairs:
-        raise KeyAbsent(pairs, 0)
-    return lists.sort_by(scope, meter, pairs[::-1], as_texts)[-1]
-
-
 def unwrap(meter: Meter, value: Any) -> list[Any]:
     """`optional.unwrap(list)`: the values of the optionals that have one."""
     meter.charge(len(_list(value, "optional.unwrap")))
@@ -114,13 +102,15 @@ def unwrap(meter: Meter, value: Any) -> list[Any]:
 
 
 def average(scope: Any, meter: Meter, value: Any) -> Decimal | timedelta:
-    """`list.avg()`: the sum divided by the number of items, with 34 digits at most."""
-    if not _list(value, "avg"):
-        raise ExpressionError("avg() of an empty list", code="M258")
-    total = lists.total(scope, meter, value)
+    """`list.avg()`: the sum divided by the number of items, with 34 digits at most. Items without a value do not count,
+    and the average of none is a missing field."""
+    items = filled_items(scope, meter, value, "avg")
+    if not items:
+        raise NoValue
+    total = lists.total(scope, meter, items)
     if isinstance(total, timedelta):
-        return total / len(value)
-    return DIVISION_CONTEXT.divide(to_decimal(total), len(value))
+        return total / len(items)
+    return DIVISION_CONTEXT.divide(to_decimal(total), len(items))
 
 
 def zip_lists(meter: Meter, *values: Any) -> list[list[Any]]:
@@ -194,8 +184,8 @@ FUNCTIONS: Final = (
     Function("chunk", chunk, ("list", "int"), "list", wants_meter=True),
     Function("lists.indexOf", index_in, ("string|list", "dyn", "int"), "int", 2, **_IN_SCOPE),
     Function("distinctBy", distinct_by, ("list", "bool"), "list", has_key=True, **_IN_SCOPE),
-    Function("minBy", min_by, ("list", "bool"), has_key=True, **_IN_SCOPE),
-    Function("maxBy", max_by, ("list", "bool"), has_key=True, **_IN_SCOPE),
+    Function("minBy", extreme_by(min, "minBy"), ("list", "bool"), has_key=True, **_IN_SCOPE),
+    Function("maxBy", extreme_by(max, "maxBy"), ("list", "bool"), has_key=True, **_IN_SCOPE),
     Function("optional.unwrap", unwrap, ("list",), "list", wants_meter=True),
     Function("avg", average, ("list",), **_IN_SCOPE),
     Function("sets.contains", contains_all, ("list", "list"), "bool", **_IN_SCOPE),

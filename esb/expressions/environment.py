@@ -26,11 +26,12 @@ VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
 ) | {"status", "reply", "i", "state", "Link"}
 _VARIABLE_TYPES: Final = {"header": "map", "now": "timestamp", "today": "string"}
-_EVERYDAY_FUNCTIONS: Final = {
+SHIPPED_FUNCTIONS: Final = dict(STANDARD) | {
     function.name: function
     for module in (collection_functions, encoding_functions, number_functions, text_parts)
     for function in module.FUNCTIONS
 }
+"""The functions that are the same in every configuration."""
 MAX_CHARACTERS: Final = 20_000
 """Length limit of an expression."""
 _TABLE_ROW: Final = re.compile(r'(\(.+\) == )"([\w ./:@+-]*)"')
@@ -66,8 +67,7 @@ class Environment:
         self.zone: Final = zone
         self.variables: Final = VARIABLES if variables is None else variables
         self.functions: Final[Mapping[str, Function]] = {
-            **STANDARD,
-            **_EVERYDAY_FUNCTIONS,
+            **SHIPPED_FUNCTIONS,
             "hmac": encoding_functions.Signer(secrets).declaration(),
             **date_functions(zone),
             **plugin_functions(functions),

@@ -6,25 +6,39 @@ import math
 import re
 from collections.abc import Iterator, Mapping
 from datetime import date, timedelta
-from decimal import Decimal
+from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, localcontext
 from typing import Any, Final
 
 from esb.errors import ExpressionError
-from esb.expressions.conversions import to_string, write_decimal, write_double
+from esb.expressions.conversions import to_decimal, to_string, write_decimal, write_double
+from esb.expressions.file_numbers import decimal_of_file
+from esb.expressions.no_value import NoValue
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch
+from esb.expressions.spellings import number_in
 from esb.expressions.text_functions import text_too_long
 from esb.expressions.values import NUMBERS, TypeName, describe_value
 from esb.message.element_text import element_text
+from esb.message.value_rules import has_no_value
 
-_CLAUSE: Final = re.compile(r"%(?:(%)|(?:\.(\d+))?(.?))", re.DOTALL)
+_CLAUSE: Final = re.compile(r"%(?:(%)|([-+0]{0,3})(\d*)(?:\.(\d+))?(.?))", re.DOTALL)
+_NEGATIVE_ZERO: Final = re.compile(r"-0(?:\.0*)?(?:e\+00)?")
 _ARGUMENT_TYPES: Final = {
     "d": "a whole number", "f": "a number", "e": "a number", "b": "a whole number, true or false",
     "o": "a whole number", "x": "a whole number, a text or bytes", "X": "a whole number, a text or bytes",
 }  # fmt: skip
 
 
-def format_text(value: Any, arguments: Any) -> str:
-    """Fills %s %d %f %.2f %e %b %o %x %X %%. Raises ExpressionError when a value does not fit."""
+def format_text(scope: Any, value: Any, arguments: Any) -> str:
+    """`"%s has %d".format([name, count])`, by the rules of CEL. Raises ExpressionError when a value does not fit."""
+    return _fill(scope, value, arguments, by_value=False)
+
+
+def format_values(scope: Any, value: Any, arguments: Any) -> str:
+    """The same for the values of a message in format 2: it rounds as `round` does, and null is an empty text."""
+    return _fill(scope, value, arguments, by_value=True)
+
+
+def _fill(scope: Any, value: Any, arguments: Any, *, by_value: bool) -> str:
     if type(value) is not str:
         raise TypeMismatch("format()", value)
     if not isinstance(arguments, (list, tuple)):
@@ -33,7 +47,7 @@ def format_text(value: Any, arguments: Any) -> str:
     remaining = iter(arguments)
     place = size = 0
     for clause in _CLAUSE.finditer(value):
-        made += (value[place : clause.start()], _format_clause(clause, remaining))
+        made += (value[place : clause.start()], _format_clause(scope, clause, remaining, by_value))
         place = clause.end()
         size += len(made[-1])
         if size > MAX_LENGTH:
@@ -41,22 +55,52 @@ def format_text(value: Any, arguments: Any) -> str:
     return "".join([*made, value[place:]])
 
 
-def _format_clause(clause: re.Match[str], remaining: Iterator[Any]) -> str:
-    percent, precision, verb = clause.groups()
+def _format_clause(scope: Any, clause: re.Match[str], remaining: Iterator[Any], by_value: bool) -> str:
+    percent, flags, width, precision, verb = clause.groups()
     if percent:
         return "%"
     if verb not in _ARGUMENT_TYPES and verb != "s":
         raise ExpressionError(f'format() knows no "{clause[0][:20]}", but %s %d %f %.2f %e %b %o %x %X %%', code="M259")
     if precision is not None and (verb not in "fe" or len(precision) > 3):
         raise ExpressionError(f'format(): "{clause[0][:20]}"; digits go with %f and %e, up to 999', code="M259")
+    if len(width) > 3:
+        raise ExpressionError(f'format(): "{clause[0][:20]}"; a width goes up to 999, padLeft() further', code="M259")
     try:
         value = element_text(next(remaining))
     except StopIteration:
         raise ExpressionError("format() has more % than values in its list", code="M258") from None
-    return to_display_text(value) if verb == "s" else _format_value(verb, value, int(precision or 6))
+    if verb == "s":
+        text = "" if by_value and type(value) is not str and _is_empty(value) else to_display_text(value)
+    elif by_value and verb in "dfe" and _is_empty(value):
+        raise NoValue(1)
+    else:
+        text = _format_value(verb, _as_number(scope, value, verb, by_value), int(precision or 6), by_value)
+    return _with_width(text, flags, int(width or 0), is_number=verb != "s") if flags or width else text
 
 
-def _format_value(verb: str, value: Any, precision: int) -> str:
+def _is_empty(value: Any) -> bool:
+    return type(value) is not list and has_no_value(value)
+
+
+def _as_number(scope: Any, value: Any, verb: str, by_value: bool) -> Any:
+    """Reads a text that is a number. For %x of CEL any text stands for its bytes."""
+    if type(value) is str and (by_value or verb not in "xX") and number_in(scope, value) is not None:
+        value = decimal_of_file(scope, value)
+    elif by_value and type(value) in (int, float) and verb in "fe" and math.isfinite(value):
+        return to_decimal(value)
+    is_whole = isinstance(value, Decimal) and value.adjusted() < 100 and value == value.to_integral_value()
+    return int(value) if is_whole and verb not in "fe" else value
+
+
+def _with_width(text: str, flags: str, width: int, *, is_number: bool) -> str:
+    if is_number and "+" in flags and not text.startswith("-"):
+        text = f"+{text}"
+    if "-" in flags:
+        return text.ljust(width)
+    return text.zfill(width) if "0" in flags else text.rjust(width)
+
+
+def _format_value(verb: str, value: Any, precision: int, by_value: bool) -> str:
     if verb in "xX" and isinstance(value, (str, bytes)):
         text = (value.encode() if isinstance(value, str) else value).hex()
         return text if verb == "x" else text.upper()
@@ -69,9 +113,8 @@ def _format_value(verb: str, value: Any, precision: int) -> str:
     if isinstance(value, float) and not math.isfinite(value) and verb in "dfe":
         return write_double(value)
     if verb in "fe":
-        return (
-            f"{value:.{precision}{verb}}" if not isinstance(value, Decimal) else _format_decimal(value, precision, verb)
-        )
+        text = _format_fraction(value, f".{precision}{verb}", ROUND_HALF_UP if by_value else ROUND_HALF_EVEN)
+        return text[1:] if _NEGATIVE_ZERO.fullmatch(text) else text
     if isinstance(value, int):
         return format(int(value), verb)
     if verb == "d" and value == int(value):
@@ -79,10 +122,12 @@ def _format_value(verb: str, value: Any, precision: int) -> str:
     raise ExpressionError(f"format(): %{verb} takes {_ARGUMENT_TYPES[verb]}, not {describe_value(value)}", code="M254")
 
 
-def _format_decimal(value: Decimal, precision: int, verb: str) -> str:
+def _format_fraction(value: int | float | Decimal, form: str, rounding: str) -> str:
+    if not isinstance(value, Decimal) or not value:  # a decimal zero would keep its exponent
+        return format(float(value), form)
     write_decimal(value)
-    text = f"{value:.{precision}{verb}}"
-    return re.sub(r"e([+-])(\d)$", r"e\g<1>0\2", text)
+    with localcontext(rounding=rounding):
+        return re.sub(r"e([+-])(\d)$", r"e\g<1>0\2", format(value, form))
 
 
 def to_display_text(value: Any) -> str:

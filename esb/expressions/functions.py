@@ -18,6 +18,7 @@ from esb.expressions import pattern_functions as patterns
 from esb.expressions import text_functions as texts
 from esb.expressions import time_functions as times
 from esb.expressions.operators import MAX_LENGTH, Meter, TypeMismatch, checked_int, exact_decimals
+from esb.expressions.value_lists import sort_by_in_format_1
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
 from esb.message.element_text import element_text, operand_text
 from esb.message.ids import derived_uid
@@ -266,7 +267,7 @@ _STANDARD_FUNCTIONS: Final = [
     _method("lowerAscii", texts.lower_ascii, "string", "string", counts_size=True),
     _method("upperAscii", texts.upper_ascii, "string", "string", counts_size=True),
     _method("trim", texts.trim, "string", "string", counts_size=True),
-    _method("format", formats.format_text, "string list", "string", counts_size=True),
+    _method("format", formats.format_text, "string list", "string", counts_size=True, wants_scope=True),
     _regex("replace", patterns.replace, "string string string int", "string", min_arguments=3, counts_size=True),
     _regex("extract", patterns.extract, "string string", "optional_type"),
     _regex("extractAll", patterns.extract_all, "string string", "list"),
@@ -276,7 +277,7 @@ _STANDARD_FUNCTIONS: Final = [
         for name, call in (("min", lists.minimum), ("max", lists.maximum))
     ),
     _of_list("sort", lists.sort, "list", "list"),
-    _of_list("sortBy", lists.sort_by, "list bool", "list", has_key=True),
+    _of_list("sortBy", sort_by_in_format_1, "list bool", "list", has_key=True),
     _of_list("groupBy", lists.group_by, "list bool", "map", has_key=True),
     _of_list("distinct", lists.distinct, "list", "list"),
     _of_list("flatten", lists.flatten, "list int", "list", min_arguments=1),

@@ -3,11 +3,16 @@ used; `repetitions` decides with that and the rules of the format."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any, Final, Protocol
 
-from esb.expressions.repetitions import ListUse
+from msgspec.structs import replace
+
+from esb.expressions.format_rules import Rule
+from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.syntax_tree import (
     Call,
     Constant,
@@ -17,6 +22,7 @@ from esb.expressions.syntax_tree import (
     Select,
     Ternary,
     children,
+    is_new,
     is_same_expression,
 )
 from esb.message.element_text import TEXT_KEY, is_attribute
@@ -26,10 +32,14 @@ from esb.message.positions import is_position
 Names = tuple[str, ...]
 """The path of a value: a variable, then fields. `ONE_ITEM` stands for an index. Empty for a value that is computed."""
 
+INDEX_NAME: Final = re.compile(r"[ij]\d?|i[ix]|(?:\w*_)?(?:idx|index|pos|position)|\w+(?:Idx|Index|Pos|Position)")
+"""Names that show that the first of two variables of a loop is an index."""
+
 _ROOTS: Final = frozenset(("body", "item", "parent", "local", "local", "reply"))
 _SAME_VALUE: Final = frozenset(("orValue", "value", "dyn"))
 _SAME_ITEMS: Final = frozenset(("sort", "distinct", "slice", "take", "reverse", "+"))
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
+_CONVERSIONS: Final = frozenset(("string", "int", "decimal", "double"))
 _TEXT_FUNCTIONS: Final = frozenset(
     ("startsWith", "endsWith", "contains", "matches", "lower", "upper", "lowerAscii", "upperAscii", "substring",
      "split", "replace", "trim")
@@ -159,7 +169,16 @@ def loop_use(node: Macro) -> dict[str, Any]:
         "as_key": any(_is_own_key(part, key, node.operand) for part in with_key),
         "as_text": "string" in types or any(call.name in _TEXT_FUNCTIONS or _is_in_texts(call) for call in calls),
         "as_number": "int" in types,
+        "as_index": key != item and INDEX_NAME.fullmatch(key) is not None,
     }
+
+
+def is_single_value(node: Macro) -> bool:
+    """Whether a loop uses its item as a text or a number, so that the item is no object."""
+    item = node.variables[-1]
+    parts = (part for argument in node.arguments for part in _nodes_seeing(argument, item))
+    calls = (part for part in parts if isinstance(part, Call) and any(_is_variable(x, item) for x in part.arguments))
+    return any(not call.name.isidentifier() or call.name in _TEXT_FUNCTIONS | _CONVERSIONS for call in calls)
 
 
 def _is_own_key(node: Any, variable: str, walked: Any) -> bool:
@@ -237,9 +256,13 @@ def _list_use(compiler: Compiler, node: Any, use: Mapping[str, Any]) -> str:
 
 def list_use(node: Any, known: Mapping[str, Names], **use: Any) -> ListUse:
     """Describes the use of a value as a list."""
-    return ListUse(
+    made = ListUse(
         names=origin(node, known), text=spelling(node), may_be_default=not isinstance(node, (Select, Name)), **use
     )
+    if not made.as_index or node.rules is None or is_new(node):
+        return made
+    old, rule = replace(made, as_index=False), Rule(node.rules.format, made.text)
+    return replace(old, in_format_1=rule.choose("index", partial(as_list, use=old), partial(as_list, use=made)))
 
 
 def refuse_several(compiler: Compiler, owner: Any, name: str, when: str = "True") -> None:

@@ -3,7 +3,7 @@ these functions when the value is no list."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -27,7 +27,9 @@ class ListUse(Struct, frozen=True, kw_only=True):
     `list`. `names` are the names of the value's path, `text` is its spelling. `may_be_default`: the value may stand in
     for a missing one. `fields` are read from its items. `uses_key`: the first variable is used at all. `as_key`: that
     variable, or the left side of `in`, is used as a key of the value; `as_text`, `as_number`: as such a value.
-    `compared_with` is the whole number that a size is compared with. `only_copies`: the loop is `map(k, k)`."""
+    `compared_with` is the whole number that a size is compared with. `only_copies`: the loop is `map(k, k)`.
+    `as_index`: the first variable is named like an index. `in_format_1` takes the place of `as_list`, and notes when
+    that name would make a difference."""
 
     kind: Literal["loop", "pairs", "size", "in", "index", "list"]
     names: tuple[str, ...]
@@ -40,6 +42,8 @@ class ListUse(Struct, frozen=True, kw_only=True):
     as_number: bool = False
     compared_with: int | None = None
     only_copies: bool = False
+    as_index: bool = False
+    in_format_1: Callable[[Any, Any], Any] | None = None
 
 
 _SEARCHED_SEGMENTS: Final = 10
@@ -53,6 +57,8 @@ _FEWEST_CHARACTERS: Final = 5
 def as_list(scope: Any, value: Any, use: ListUse) -> Any:
     """Returns a list of one when the value is a single repetition, else the value. Raises ExpressionError when both
     are possible."""
+    if use.in_format_1 is not None:
+        return use.in_format_1(scope, value)
     rules = TREE_RULES[getattr(scope, "format", "")]
     if type(value) is Optional:
         return Optional(True, as_list(scope, value.value, use)) if value.has_value else value
@@ -116,7 +122,7 @@ def size_hint(path: str) -> str:
 
 def _walks_items(use: ListUse) -> bool:
     """Whether a loop with two variables uses them as an index and an item, not as a key and its value."""
-    return not (use.as_key or use.as_text) and (use.as_number or bool(use.fields))
+    return not (use.as_key or use.as_text) and (use.as_number or use.as_index or bool(use.fields))
 
 
 def _two_meanings(use: ListUse, found: str, hint: str) -> ExpressionError:
@@ -185,7 +191,7 @@ def _is_one_object(value: dict[Any, Any], use: ListUse) -> bool:
     is_item = not use.fields.isdisjoint(value)
     if use.kind == "pairs":
         in_values = any(type(inner) is dict and not use.fields.isdisjoint(inner) for inner in value.values())
-        return not (use.as_key or use.as_text) and (use.as_number or (is_item and not in_values))
+        return not (use.as_key or use.as_text) and (use.as_number or ((is_item or use.as_index) and not in_values))
     is_map_of_objects = not is_item and all(type(inner) in (dict, list) for inner in value.values())
     return not is_map_of_objects and (use.kind == "list" or (bool(use.fields) and not use.as_key))
 

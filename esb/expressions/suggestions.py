@@ -72,6 +72,8 @@ def function_hint(name: str, known: Mapping[str, Function]) -> str:
 def usage(function: Function) -> str:
     """Returns how a function is written: the first code in its docstring."""
     docstring = (function.call.__doc__ or "").strip()
+    if function.has_key:
+        return f"write list.{function.name}(x, x.field)"
     return f"write {docstring.split('`')[1]}" if docstring.startswith("`") else f"write {function.name}(...)"
 
 

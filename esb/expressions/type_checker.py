@@ -14,6 +14,7 @@ from esb.expressions import operator_types as signatures
 from esb.expressions.call_rules import as_optional, call_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
+from esb.expressions.loop_index import index_findings
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
 from esb.expressions.suggestions import did_you_mean, function_hint, hyphenated_field, name_hint, usage
@@ -230,7 +231,7 @@ class TypeChecker:
         span: dict[str, Any] = {"start": node.start, "end": node.end}
         pair = ListLiteral(items=(key, variable), **span)
         pairs = Macro(name="map", operand=operand, variables=(variable.name,), arguments=(pair,), **span)
-        as_texts = Constant(value=isinstance(key, Call) and key.name == "string", **span)
+        as_texts = Constant(value=_is_written_as_text(key), **span)
         return replace(
             node, operand=None, arguments=(self.check(pairs), self.check(as_texts)), type=function.result_type
         )
@@ -407,7 +408,10 @@ class TypeChecker:
         if node.name == "transformMapEntry" and arguments[-1].type not in ("map", "dyn"):
             found = signatures.source_text(arguments[-1], self.text)
             self.add_finding(arguments[-1], "E224", f"{node.name} asks for a map, and {found} is not", "write {k: v}")
-        return replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
+        made = replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
+        for finding in () if node.name in ("transformMap", *FOLDS) else index_findings(made, self._locals):
+            self.add_finding(*finding)
+        return made
 
 
 def _is_converted(argument: Any, accepted: str) -> bool:
@@ -416,6 +420,13 @@ def _is_converted(argument: Any, accepted: str) -> bool:
     as_text = "string" in types and (argument.type in signatures.NUMERIC or argument.type == "day")
     as_number = argument.type in ("string", "decimal") and not types.isdisjoint(signatures.NUMERIC)
     return is_new(argument) and (as_text or as_number)
+
+
+def _is_written_as_text(key: Any) -> bool | tuple[Any, ...]:
+    """Whether a key is `string(...)`; for a list of keys, whether each one is."""
+    if isinstance(key, ListLiteral):
+        return tuple(map(_is_written_as_text, key.items))
+    return isinstance(key, Call) and key.name == "string"
 
 
 def _check_pattern(node: Call) -> None:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from itertools import zip_longest
+from itertools import chain, repeat, zip_longest
 from typing import Any, Final
 
 from esb.errors import ExpressionError
-from esb.expressions import collection_functions
 from esb.expressions import list_functions as lists
 from esb.expressions.no_value import NoValue, has_no_text
 from esb.expressions.operators import Meter
@@ -17,11 +16,14 @@ from esb.message.element_text import operand_text
 from esb.message.value_rules import key_of
 
 
-def _ranks(scope: Any, values: Sequence[Any], function: str, *, as_texts: bool = False) -> list[Any]:
-    """Keys that Python sorts. No value comes last. A list is a key of several parts."""
+def _ranks(scope: Any, values: Sequence[Any], function: str, *, as_texts: Any = False) -> list[Any]:
+    """Keys that Python sorts. No value comes last. A list is a key of several parts, and `as_texts` may then be a
+    tuple with a flag for each part."""
     if any(type(value) is list for value in values):
         columns = zip_longest(*(value if type(value) is list else [value] for value in values))
-        return list(zip(*(_ranks(scope, column, function) for column in columns), strict=True)) or [()] * len(values)
+        flags = chain(as_texts if type(as_texts) is tuple else (), repeat(False))
+        ranks = (_ranks(scope, column, function, as_texts=flag) for column, flag in zip(columns, flags, strict=False))
+        return list(zip(*ranks, strict=True)) or [()] * len(values)
     filled = [value for value in values if not has_no_text(value)]
     keys = iter(lists.comparable(filled if as_texts else order_keys(scope, filled, function), function))
     return [(True,) if has_no_text(value) else (False, next(keys)) for value in values]
@@ -40,11 +42,19 @@ def sort_by(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: bool) -> l
     return _in_order([item for _, item in pairs], ranks)
 
 
+def sort_by_in_format_1(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: Any) -> list[Any]:
+    """`list.sortBy(x, x.field)`. Keys of several parts have the same order in both formats."""
+    has_parts = any(type(key) is list for key, _ in pairs)
+    return (sort_by if has_parts else lists.sort_by)(scope, meter, pairs, as_texts)
+
+
 def _in_order(items: Sequence[Any], ranks: Sequence[Any]) -> list[Any]:
     return [items[place] for place in sorted(range(len(items)), key=ranks.__getitem__)]
 
 
-def _extreme_by(choose: Callable[..., Any], function: str) -> Callable[..., Any]:
+def extreme_by(choose: Callable[..., Any], function: str) -> Callable[..., Any]:
+    """The function that gives the first item with the least or greatest key. Keys without a value do not count."""
+
     def extreme(scope: Any, meter: Meter, pairs: Sequence[Any], as_texts: bool) -> Any:
         meter.charge(len(pairs))
         filled = [pair for pair in pairs if not has_no_text(pair[0])]
@@ -58,7 +68,7 @@ def _extreme_by(choose: Callable[..., Any], function: str) -> Callable[..., Any]
 
 def _extreme(choose: Callable[..., Any]) -> Callable[..., Any]:
     function = choose.__name__
-    by_key = _extreme_by(choose, function)
+    by_key = extreme_by(choose, function)
 
     def extreme(scope: Any, meter: Meter, *values: Any) -> Any:
         items = [
@@ -83,26 +93,19 @@ def distinct(scope: Any, meter: Meter, value: Any) -> list[Any]:
 
 def total(scope: Any, meter: Meter, value: Any) -> Any:
     """`list.sum()`: an item without a value adds nothing."""
-    return lists.total(scope, meter, _filled(scope, meter, value, "sum"))
+    return lists.total(scope, meter, filled_items(scope, meter, value, "sum"))
 
 
-def average(scope: Any, meter: Meter, value: Any) -> Any:
-    """`list.avg()` of the items that have a value."""
-    return collection_functions.average(scope, meter, _filled(scope, meter, value, "avg"))
-
-
-def _filled(scope: Any, meter: Meter, value: Any, function: str) -> list[Any]:
+def filled_items(scope: Any, meter: Meter, value: Any, function: str) -> list[Any]:
+    """The items of a list that have a value."""
     return [item for item in lists.items_of(scope, meter, value, function) if not has_no_text(item)]
 
 
 BY_VALUE: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
     lists.sort: sort,
-    lists.sort_by: sort_by,
+    sort_by_in_format_1: sort_by,
     lists.minimum: _extreme(min),
     lists.maximum: _extreme(max),
-    collection_functions.min_by: _extreme_by(min, "minBy"),
-    collection_functions.max_by: _extreme_by(max, "maxBy"),
-    collection_functions.average: average,
     lists.distinct: distinct,
     lists.total: total,
 }

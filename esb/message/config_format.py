@@ -60,6 +60,24 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     # -- days and times
     # -- maps
     # -- functions
+    "format": Difference(
+        "Functions",
+        '`"%.2f".format([body.price])` of 0.125; `"%s".format([body.note])` of null',
+        "`0.12`; `null`",
+        "`0.13`, as `round` gives; an empty text",
+    ),
+    "index": Difference(
+        "Functions",
+        '`body.Order.Line.transformList(i, l, {"index": i, "line": l})` for one line',
+        "an item for each field of the line",
+        "one item with the index 0. For a name such as `n` in place of `i`, `esb check` asks for `i` or `k`",
+    ),
+    "one element": Difference(
+        "Functions",
+        '`reverse()` of one XML element; `body.Tags.Tag.indexOf("red")` for one tag `darkred`',
+        "its letters in reverse; 4",
+        "a list of one, or `esb check` asks which is meant; -1",
+    ),
     # -- formats
     # -- defaults
 }

@@ -50,7 +50,7 @@ def whole(block: str, code: str) -> str:
         return block
     owner = "" if "[defaults]" in block else '[defaults]\nowner = "team@example.org"\n'
     target = "" if "[target.erp]" in block or '"erp"' not in block else '[target.erp]\nmemory = "erp"\n'
-    return f"esb = 1\n{owner}{target}{block}"
+    return f"{block}{owner}{target}" if block.startswith("esb = 2") else f"esb = 1\n{owner}{target}{block}"
 
 
 def problems(folder: Path, page: str, text: str) -> list[Problem]:

@@ -27,6 +27,11 @@ class CommaScope(dict[str, Any]):
         ("[[].first().orValue(0), [1].last().value(), default([].last(), 2)]", [0, 1, 2]),
         ("[3].first().optMap(x, x + 1).value()", 4),
         ("[1, 2].avg()", Decimal("1.5")),
+        ("[1, '', null, 2].avg()", Decimal("1.5")),
+        ("default([].avg(), 0)", 0),
+        ("[['b', '9'], ['a', '10'], ['a', '9']].sortBy(x, [x[0], x[1]]).flatten().join()", "a9a10b9"),
+        ("[['a', '9'], ['a', '10']].sortBy(x, [x[0], string(x[1])]).flatten().join()", "a10a9"),
+        ("['9', '10', ''].maxBy(x, x) + ['9', '10'].minBy(x, [1, x])", "109"),
         ("['1.50', 2.5].avg()", Decimal("2.00")),
         ("[duration('1h'), duration('2h')].avg() == duration('90m')", True),
         ("zip([1, 2, 3], ['a', 'b'], [true, false])", [[1, "a", True], [2, "b", False]]),
@@ -65,7 +70,6 @@ def test_a_function_gives_the_exact_value(text: str, result: Any) -> None:
 @pytest.mark.parametrize(
     ("text", "code"),
     [
-        ("[].avg()", "M258"),
         ("[1].chunk(0)", "M258"),
         ("body.Order.Country.keys()", "M254"),
         ("body.Order.count.first()", "M254"),

@@ -14,7 +14,7 @@ from esb.config.lint.contract_flow import ContractFlow
 from esb.config.lint.contract_shape import TextShape
 from esb.config.lint.edited_paths import Advice, body_path, compared_texts, joined_texts, named_fields, unreachable
 from esb.config.lint.table_columns import AddedRow, missing_in_rows, rows_after
-from esb.config.lint.two_meanings import two_meanings
+from esb.config.lint.two_meanings import reversed_elements, two_meanings
 from esb.config.lint.unknown_fields import FieldAccessChecker, KnownFields, LocatedText
 from esb.config.model import CaseSpec, ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec, TopicSpec
 from esb.config.sections.expressions import ExpressionChecker
@@ -229,11 +229,20 @@ class BodyFlow:
                 is_part_key = effect.body == "parts" and place[len(step.place)] in ("once", "keys")
                 seen = self._apply_step(step, body) if is_part_key else body
                 self._check_text(text, place, seen, template=isinstance(text, Template))
-        elif body.added_rows:
+        else:
             for text, place in expressions_in(step):
+                self._check_reversed(text, place, body, template=isinstance(text, Template))
                 self._check_added_rows(text, place, body, template=isinstance(text, Template))
         if body.fields is not None:
             self._fields.check_items(step, body.fields, self._prefix)
+
+    def _check_reversed(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
+        if "reverse" in text and TreeRules.of(body.format).xml:
+            reads = (getattr(step.options, "codec_options", {}) for step in self._route.do)
+            arrays = [str(path) for options in reads for _, path in leaves(options.get("arrays", []))]
+            for program in self._expressions.parse_all(text, template):
+                found = reversed_elements(program.tree, arrays, is_list=place[-1] == "each")
+                self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
 
     def _check_added_rows(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
         for program in self._expressions.parse_all(text, template) if body.added_rows else ():
@@ -284,7 +293,8 @@ class BodyFlow:
 
     def _advise(self, place: Place, found: Iterable[Advice]) -> None:
         for advice in found:
-            self._diagnostics.warn(place, advice.code, self._prefix + advice.message, advice.hint, offset=advice.offset)
+            report = self._diagnostics.warn if advice.code.startswith("W") else self._diagnostics.add
+            report(place, advice.code, self._prefix + advice.message, advice.hint, offset=advice.offset)
 
     def _check_on_bytes(self, step: StepSpec, where: Place, *, written: bool) -> None:
         """Reports a step that needs fields of a body that is bytes, received or written."""
@@ -352,6 +362,7 @@ class BodyFlow:
             for program in self._expressions.parse_all(text, template):
                 found = two_meanings(program.tree, rules)
                 self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
+        self._check_reversed(text, place, body, template=template)
         for program in self._expressions.parse_all(text, template) if rules.resolve is not None else ():
             self._advise(place, named_fields(program.tree, rules))
         if not template and rules.joined_text is not None:

@@ -17,7 +17,7 @@ Keys = tuple[str, ...]
 
 
 class Advice(NamedTuple):
-    """A warning without its place."""
+    """A warning or an error without its place."""
 
     code: str
     message: str

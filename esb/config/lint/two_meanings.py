@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from esb.config.lint.edited_paths import Advice
+from esb.expressions.environment import SHIPPED_FUNCTIONS
+from esb.expressions.macros import LOOP_FORMS
 from esb.expressions.repetition_codegen import Names, compared_sizes, item_origin, origin, spelling
 from esb.expressions.repetitions import size_hint
-from esb.expressions.syntax_tree import Call, Macro, Select, children, only_copies
+from esb.expressions.syntax_tree import Call, Index, Macro, Select, children, is_new, only_copies
 from esb.message.absent_list import is_list_of
+from esb.message.element_text import TEXT_KEY, is_attribute
 from esb.message.item_scope import ONE_ITEM
 from esb.message.positions import is_position
 from esb.message.tree_rules import TreeRules
@@ -31,6 +34,30 @@ def two_meanings(tree: Any, rules: TreeRules) -> Iterator[Advice]:
                 message = f"this lists the names in {text}, but the elements when it repeats"
                 hint = f"name it in arrays of the read step, or write {text}.transformList(k, v, k) for its names"
                 yield Advice("W752", message, hint, node.start)
+
+
+def reversed_elements(tree: Any, arrays: Collection[str], *, is_list: bool) -> Iterator[Advice]:
+    """Finds `reverse()` of an XML element where its letters may be meant, or the order of its repetitions. `arrays` are
+    the paths that the route reads as lists. `is_list`: the value of the whole expression must be a list."""
+    nodes = list(_nodes(tree, {}))
+    lists = {id(part) for node, _ in nodes for part in _parts_used_as_lists(node)} | ({id(tree)} if is_list else set())
+    for node, known in nodes:
+        if not isinstance(node, Call) or node.name != "reverse" or len(node.arguments) != 1 or id(node) in lists:
+            continue
+        names, text = _field_names(node.arguments[0], known), spelling(node.arguments[0])
+        is_element = len(names) > 1 and not is_attribute(names[-1]) and names[-1] != TEXT_KEY
+        if is_element and not is_list_of(*names[-2:]) and not any(path.endswith(names[-1]) for path in arrays):
+            message = f"reverse() may mean the letters of {text}, or the order of its repetitions"
+            hint = f"write string({text}).reverse() for the letters, or name it in arrays of the read step"
+            yield Advice("E440" if is_new(node) else "W752", message, hint, node.start)
+
+
+def _parts_used_as_lists(node: Any) -> Iterator[Any]:
+    if isinstance(node, Index) or (isinstance(node, Macro) and node.name in LOOP_FORMS):
+        yield node.operand
+    elif isinstance(node, Call) and (function := SHIPPED_FUNCTIONS.get(node.name)) is not None:
+        count = len(node.arguments)
+        yield from (part for place, part in enumerate(node.arguments) if function.wants_list(place, count))
 
 
 def _field_names(node: Any, known: Mapping[str, Names]) -> Names:
