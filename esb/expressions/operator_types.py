@@ -56,12 +56,10 @@ def _type_by_value(operator: str, left: Any, right: Any) -> str | None:
     """The result type where format 2 allows more than CEL, or gives another type; else None."""
     kinds = {"dyn" if _is_read_text(side) else side.type for side in (left, right)}
     if operator in ("==", "!=", "<", "<=", ">", ">="):
-        is_time = kinds <= {"day", "timestamp", "string"}
-        return (
-            "bool"
-            if is_time or kinds <= NUMERIC or ("dyn" in kinds and kinds <= {"dyn", *NUMERIC, *_ORDERED})
-            else None
-        )
+        if any(_is_blank_or_digits(side) for side in (left, right)):
+            kinds = kinds - {"string"} | {"dyn"}
+        is_single = "dyn" in kinds and kinds <= {"dyn", *NUMERIC, *_ORDERED}
+        return "bool" if is_single or kinds <= NUMERIC or kinds <= {"day", "timestamp", "string"} else None
     if operator == "+" and "string" in (left.type, right.type):
         return "string" if "day" in kinds else None
     if operator == "in" or not kinds <= {"dyn", *NUMERIC} or _are_cel_numbers(left, right):
@@ -74,6 +72,12 @@ def _type_by_value(operator: str, left: Any, right: Any) -> str | None:
 def _is_read_text(node: Any) -> bool:
     """Whether a part is a text that may spell another value. `string(x)` asks for the letters."""
     return node.type == "string" and node.rules is not None and not is_text_cast(node)
+
+
+def _is_blank_or_digits(node: Any) -> bool:
+    """Whether a literal text can equal a field that is a number: `"100"`, or `""` for no value."""
+    text = node.value if isinstance(node, Constant) else None
+    return type(text) is str and not any(map(str.isalpha, text))
 
 
 def is_text_cast(node: Any) -> bool:

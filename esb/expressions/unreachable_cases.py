@@ -12,7 +12,10 @@ from operator import ge, gt, le, lt, ne
 from typing import Any, Final, NamedTuple
 
 from esb.expressions.case_list import literal_comparison
-from esb.expressions.syntax_tree import Call, Constant, Logic, Node
+from esb.expressions.operator_types import is_text_cast
+from esb.expressions.spellings import number_in
+from esb.expressions.syntax_tree import Call, Constant, Logic, Node, is_new
+from esb.message.value_rules import key_of
 
 _MIRRORED: Final = {"!=": "!=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 """The same comparison with its sides exchanged."""
@@ -138,7 +141,7 @@ def _constraints(condition: Any) -> Iterator[Constraint]:
     listed = literal_comparison(condition)
     match condition:
         case _ if listed is not None:
-            yield Constraint(_expression_key(listed[0]), "in", listed[1])
+            yield Constraint(_expression_key(listed[0]), "in", _distinct_values(*listed))
         case Logic(operator="&&", parts=parts):
             for part in parts:
                 yield from _constraints(part)
@@ -148,6 +151,18 @@ def _constraints(condition: Any) -> Iterator[Constraint]:
             yield Constraint(_expression_key(subject), _MIRRORED[name], (_exact_number(condition.arguments[0]), value))
         case _:
             yield Constraint(_expression_key(condition), "")
+
+
+def _distinct_values(subject: Any, literals: tuple[Any, ...]) -> tuple[Any, ...]:
+    """In format 2 the texts "1.1" and "1.10" are one number, and blanks around a text do not count."""
+    if not is_new(subject) or is_text_cast(subject):
+        return literals
+    return tuple(_by_value(value) if type(value) is str else value for value in literals)
+
+
+def _by_value(text: str) -> str | int | Decimal:
+    number = number_in(None, text)
+    return number if number is not None and key_of(number) == key_of(text) else text.strip()
 
 
 def _exact_number(literal: Constant) -> Any:

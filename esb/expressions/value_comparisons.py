@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
+from decimal import Decimal
 from itertools import pairwise
 from typing import Any, Final
 
@@ -32,6 +33,7 @@ Comparison = Callable[[Any, Any, Any, Any], bool]
 """Takes the scope, two values, and the meter."""
 
 _DAY_FIRST: Final = re.compile(r"(\d\d?)\.(\d\d?)\.(\d{4})", re.ASCII)
+_COMPACT_TIME: Final = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])[0-3]\d([0-2]\d([0-5]\d){0,2}(\.\d+)?)?", re.ASCII)
 _YEAR_LAST: Final = re.compile(r"\d\d?[./-]\d\d?[./-]\d{4}(?!\d)", re.ASCII)
 
 
@@ -186,6 +188,8 @@ def _of_one_time_type(scope: Any, keys: list[Any]) -> list[Any]:
 def _keys_of_texts(scope: Any, texts: Sequence[str], operator: str) -> list[Any]:
     """Numbers when all texts are numbers, times when all are times, else the texts without blanks around them."""
     texts = [text.strip() for text in texts]
+    if len(set(map(len, texts))) > 1 and all(map(_COMPACT_TIME.fullmatch, texts)):
+        _refuse_compact_times(texts, operator)
     if not any(text[0].isalpha() for text in texts):
         for read in (number_in, _day_or_time_in):
             keys = [read(scope, text) for text in texts]
@@ -193,6 +197,13 @@ def _keys_of_texts(scope: Any, texts: Sequence[str], operator: str) -> list[Any]
                 return _of_one_time_type(scope, keys)
     _refuse_unclear_order(scope, texts, operator)
     return texts
+
+
+def _refuse_compact_times(texts: Sequence[str], operator: str) -> None:
+    """As a number, 199912312359 is greater than 20000101. Raises ExpressionError when the two orders differ."""
+    if sorted(texts) != sorted(texts, key=Decimal):
+        message = f"{operator} got numbers that look like times of different lengths, such as 199912312359 and 20000101"
+        raise ExpressionError(f"{message}; read them as times, or write decimal(x) or string(x)", code="M770")
 
 
 def _day_or_time_in(scope: Any, text: str) -> date | None:

@@ -48,6 +48,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {"source": frozenset({"limi
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
+    "null cells",
     "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
     "guarded",
 ]  # fmt: skip
@@ -74,6 +75,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "rows": "codecs: the tree that it reads has only the field `rows`",
     "lists": "codecs: the tree that it reads may be a list without items",
     "elements": "codecs: a tree has one root, and may have attributes",
+    "null cells": "codecs: an empty cell is read as null",
     "inferred columns": "codecs: the header that it writes is taken from the first item",
     "own names": "codecs: the names in its tree are not those of a contract",
     "packed": "codecs: a small body can be much work, so its route runs in threads. Its bodies cannot be appended to "

@@ -185,6 +185,7 @@ def test_numbers_are_read_with_the_decimal_mark_of_their_file():
         ("body.a > 5", {"a": "n/a"}, "M259"),
         ("int(body.a)", {"a": "2.5"}, "M259"),
         ("body.a > body.b", {"a": "1,000.00", "b": "500.00"}, "M770"),
+        ('body.a < "20000101"', {"a": "199912312359"}, "M770"),
         ("body.a > body.b", {"a": "100,5", "b": "99,5"}, "M770"),
         ("body.a > body.b", {"a": "01/02/2026", "b": "15/01/2026"}, "M770"),
     ],

@@ -36,7 +36,8 @@ class BodyState(Struct, frozen=True):
     `fields`: its known fields. `header_once`: its header must stand only once in a file that joins several bodies.
     `text_format`: the format whose values are all texts, as long as no step has changed one.
     `may_be_empty`: it was read in a format in which it may be a list without items. `has_only_rows`: its only
-    field is `rows`. `added_rows`: the rows of lookups and decision tables that steps have added."""
+    field is `rows`. `has_null_cells`: an empty cell is null. `added_rows`: the rows of lookups and decision tables
+    that steps have added."""
 
     kind: Literal["bytes", "tree", "mapped", "written", "left", "unknown"] = "bytes"
     format: str = ""
@@ -46,6 +47,7 @@ class BodyState(Struct, frozen=True):
     text_format: str = ""
     may_be_empty: bool = False
     has_only_rows: bool = False
+    has_null_cells: bool = False
     added_rows: tuple[AddedRow, ...] = ()
 
     def is_like(self, other: BodyState) -> bool:
@@ -72,6 +74,8 @@ class BodyFlow:
         self._expressions = expressions
         self._fields = fields
         self._header_once_places = header_once_places
+        self.seen: dict[tuple[str, Place], BodyState] = {}
+        """The body at each step and each text, by the route and the place."""
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
 
@@ -201,6 +205,8 @@ class BodyFlow:
         """Reports a step that cannot work on this body."""
         name, effect = step.component.name, step.effect
         where: Place = (*step.place, name)
+        for place in (step.place, *(place for _, place in expressions_in(step))):
+            self.seen[self._route.name, place] = body
         if effect.body == "read" and body.kind in ("tree", "mapped"):
             message = f"{self._prefix}the body has already been read"
             self._diagnostics.add(where, "E179", message, "remove this read, or add a write before it")
@@ -356,6 +362,7 @@ class BodyFlow:
 
     def _check_fields(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
         """Checks the fields of a text against the known fields of a contract, a map or a table."""
+        self.seen[self._route.name, place] = body
         self._check_added_rows(text, place, body, template=template)
         rules = TreeRules.of(body.format)
         if (rules.repetition is not None and "size" in text) or (rules.xml and "map" in text):
@@ -417,9 +424,8 @@ def _state_after(step: StepSpec, body: BodyState) -> BodyState:
     match effect.body:
         case "read":
             traits = step.codec_traits
-            return BodyState(
-                "tree", str(step.main_value), may_be_empty="lists" in traits, has_only_rows="rows" in traits
-            )
+            read = BodyState("tree", str(step.main_value), has_null_cells="null cells" in traits)
+            return replace(read, may_be_empty="lists" in traits, has_only_rows="rows" in traits)
         case "written":
             return BodyState("written" if body.kind != "left" else "unknown")  # reported once already
         case "mapped":

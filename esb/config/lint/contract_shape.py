@@ -19,7 +19,7 @@ _MAX_DEPTH: Final = 40
 
 class Shape(Struct, frozen=True):
     """The shape of one value: the fields of a map, or the shape of a list's items. `known` is False when nothing is
-    certain. `closed`: there are no other fields. `type`: the type of a single value, when a map makes it certain."""
+    certain. `closed`: there are no other fields. `type`: the type of a single value, when it is certain."""
 
     fields: Mapping[str, Shape] = {}
     required: frozenset[str] = frozenset()
@@ -114,7 +114,7 @@ class SchemaShapes:
             )
         if "items" in schema:
             return Shape(items=self.shape_of(schema["items"], through))
-        return UNKNOWN_SHAPE
+        return Shape(type="decimal") if schema.get("type") in ("number", "integer") else UNKNOWN_SHAPE
 
     def _referenced_shape(self, reference: str, through: tuple[str, ...]) -> Shape:
         if not reference.startswith("#") or reference in through or len(through) > _MAX_DEPTH:

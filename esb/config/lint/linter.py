@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.lint.body_state import BodyFlow, option_place
+from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.callers import check_callers
 from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
@@ -22,6 +22,7 @@ from esb.config.lint.replies import ReplyRules
 from esb.config.lint.responses import check_responses
 from esb.config.lint.send_times import check_send_times
 from esb.config.lint.shared_lines import check_shared_lines
+from esb.config.lint.spelt_values import check_spelt_values
 from esb.config.lint.target_order import check_target_order
 from esb.config.lint.unknown_fields import FieldAccessChecker
 from esb.config.lint.unused import check_unused
@@ -87,6 +88,7 @@ class Linter:
         self._fields = FieldAccessChecker(config, diagnostics, self._expressions)
         self._exclusive = ExclusiveNames(config, diagnostics)
         self._seen: set[Place] = set()
+        self._bodies: dict[tuple[str, Place], BodyState] = {}
         self._header_once_places: set[Place] = set()
 
     def run(self) -> None:
@@ -112,6 +114,7 @@ class Linter:
         check_calls(self._config, self._diagnostics)
         check_variables(self._config, self._diagnostics, self._expressions)
         check_given_fields(self._config, self._diagnostics, self._expressions)
+        check_spelt_values(self._config, self._diagnostics, self._expressions, self._bodies)
         check_responses(self._config, self._diagnostics)
         self._exclusive.check_ports()
         check_plain_secrets(self._config, self._diagnostics, self._expressions)
@@ -165,9 +168,11 @@ class Linter:
             return
         targets = {("target", to.target) for to in route.recipients}
         if not ({route.place} | targets) & self._context.incomplete:
-            BodyFlow(
+            flow = BodyFlow(
                 self._config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places
-            ).check()
+            )
+            flow.check()
+            self._bodies |= flow.seen
         ReplyRules(self._config, route, self._diagnostics).check()
 
     def _check_varies(self, key: str, text: str | None, place: Place) -> None:

@@ -7,8 +7,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
+from esb.config.lint.edited_paths import Advice
 from esb.config.lint.given_fields import GivenFields
 from esb.config.lint.linter import locate_option_error
+from esb.config.lint.spelt_values import doubts_about
 from esb.config.lint.variables import unset_in_step
 from esb.config.model import ComponentSpec, Config, StepSpec
 from esb.config.sections.unavailable import with_inner_steps
@@ -37,8 +39,19 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
         for error in [result] if isinstance(result, ConfigError) else unset_in_step(config, spec, result):
             found += locate_option_error(spec, error, config) if isinstance(error, OptionError) else error.problems
         found += () if isinstance(result, ConfigError) else given.warnings_of_step(spec, result)
+        found += () if isinstance(result, ConfigError) else _doubts_about_template(config, spec, result)
     ordered = sorted(found, key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return list(dict.fromkeys(ordered))
+
+
+def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[Program]) -> Iterator[Problem]:
+    """The problems of expressions that are known only when their step is opened."""
+    for program in programs:
+        own = [Advice(found.code, found.message, found.hint) for found in program.warnings]
+        for code, message, hint, _ in (*own, *doubts_about(program, config)):
+            severity = "error" if code.startswith("E") else "warning"
+            problem = Problem(code, f"{{{program.text:.60}}}: {message}", hint, severity=severity)
+            yield config.locate((*spec.place, spec.component.name), problem, None)
 
 
 async def _try_open(spec: StepSpec, place: str, opener: ComponentOpener) -> ConfigError | Sequence[Program]:

@@ -20,7 +20,7 @@ from esb.config.toml.diagnostics import Diagnostics, closest_name
 from esb.errors import ConfigError
 from esb.expressions.body_reads import Read
 from esb.expressions.operator_types import conversion_hint, describe_type, result_type
-from esb.expressions.syntax_tree import Call, children, field_text
+from esb.expressions.syntax_tree import Call, ListLiteral, children, field_text
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
 
@@ -156,7 +156,8 @@ class FieldAccessChecker:
         found = list(self._fields_read(located))
         guarded = {path.keys for _, path in found if path.guarded}
         for begin, path in found:
-            self._check_path(located, body, begin, path._replace(negated=path.negated and path.keys not in guarded))
+            is_negated = path.negated and path.keys not in guarded and self._config.format == 1
+            self._check_path(located, body, begin, path._replace(negated=is_negated))
         collector = self._expressions.new_collector()
         collector.place = located.place
         collector.add_programs(self._expressions.parse_all(located.text, located.is_template))
@@ -227,14 +228,20 @@ class FieldAccessChecker:
             self._diagnostics.warn(located.place, "W306", message, hint, offset=offset)
 
 
-def _mismatched_comparisons(tree: Any, shape: Shape) -> Iterator[Call]:
+def _mismatched_comparisons(tree: Any, shape: Shape, *, inner: bool = True) -> Iterator[Call]:
     """The comparisons whose sides never match in a body of this shape. Each side has its type."""
-    for part in children(tree):
+    for part in children(tree) if inner else ():
         yield from _mismatched_comparisons(part, shape)
-    if isinstance(tree, Call) and tree.name in _COMPARISONS:
-        left, right = (_with_known_type(side, shape) for side in tree.arguments)
-        if result_type(tree.name, left, right) is None:
-            yield replace(tree, arguments=(left, right))
+    match tree:
+        case Call(name="in", arguments=(item, ListLiteral(items=(first, *rest)))):
+            if all(other.type == first.type for other in rest):
+                yield from _mismatched_comparisons(
+                    replace(tree, name="==", arguments=(item, first)), shape, inner=False
+                )
+        case Call(name=name) if name in _COMPARISONS:
+            left, right = (_with_known_type(side, shape) for side in tree.arguments)
+            if result_type(name, left, right) is None:
+                yield replace(tree, arguments=(left, right))
 
 
 def _with_known_type(side: Any, shape: Shape) -> Any:

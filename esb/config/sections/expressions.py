@@ -76,6 +76,8 @@ class ExpressionChecker:
         self._config = config
         self._diagnostics = diagnostics
         self._registry = registry
+        self.checked: list[tuple[Place, int, Program]] = []
+        """Each valid expression with its place, and its offset in the text there."""
         self._body_maps: set[str] = set()
         self._problems: dict[tuple[str, bool, Scope], ExpressionProblems] = {}
         zone, functions = bus_time_zone(config), expression_functions(config, registry)
@@ -150,11 +152,11 @@ class ExpressionChecker:
     def _report_warnings(self, compiled: Program | TemplateProgram, place: Place) -> None:
         parts = [compiled] if isinstance(compiled, Program) else compiled.segments
         for program in (part for part in parts if isinstance(part, Program)):
+            begin = max(compiled.text.find(program.text), 0)
+            self.checked.append((place, begin, program))
             for found in program.warnings:
-                offset = max(compiled.text.find(program.text), 0) + found.offset
-                self._diagnostics.warn(
-                    place, found.code, message_prefix(place) + found.message, found.hint, offset=offset
-                )
+                message = message_prefix(place) + found.message
+                self._diagnostics.warn(place, found.code, message, found.hint, offset=begin + found.offset)
 
     def _check_lookup_columns(self, text: str, place: Place, template: bool, scope: Scope) -> None:
         for program in self.parse_all(text, True) if template else filter(None, [self.parse_expression(text, scope)]):
