@@ -1,11 +1,14 @@
 """Format 2: operators see the value of a field, not its spelling. Format 1 keeps its results and notes the difference."""
 
+import json
+import re
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from itertools import product
 from zoneinfo import ZoneInfo
 
 import pytest
+from support.paths import ROOT
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import NONE, Environment, ExpressionProblems
@@ -303,3 +306,13 @@ def test_format_1_notes_a_row_of_a_routing_table_that_format_2_would_find():
     old, rows = Environment(), [f'(body.x) == "{key}"' for key in ("100", "DE", "FR")]
     assert old.compile_cases(rows).choose(scope_of(x=100)).cases == ()
     assert list(old.format.noted) == [("equality", "body.x")]
+
+
+PAGE = (ROOT / "docs" / "reference" / "values.md").read_text()
+
+
+@pytest.mark.parametrize(("text", "result"), re.findall(r"^\| `(.+?)` \| `(.+?)` \| .", PAGE, re.MULTILINE))
+def test_the_examples_of_the_manual_give_their_results(text, result):
+    body = json.loads(PAGE.split("```json")[1].split("```")[0])
+    found = value(text, **body)
+    assert (str(found) if type(found) is Decimal else json.dumps(found)) == result
