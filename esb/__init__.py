@@ -131,6 +131,7 @@ from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMe
 from esb.plugin.miss_log import MissLog
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.option_types import (
+    DateFormat,
     Duration,
     Encoding,
     Expression,
@@ -187,6 +188,7 @@ __all__ = [
     "CsvDialect",
     "CsvReader",
     "CsvRecord",
+    "DateFormat",
     "DecodeError",
     "Decoded",
     "Decompressor",

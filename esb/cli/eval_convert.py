@@ -10,7 +10,7 @@ import tomllib
 import typing
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -172,7 +172,7 @@ def to_json(value: Any) -> str:
         return "{" + ", ".join(f"{json.dumps(str(key))}: {to_json(item)}" for key, item in value.items()) + "}"
     if isinstance(value, (list, tuple)):
         return "[" + ", ".join(to_json(item) for item in value) + "]"
-    if isinstance(value, (datetime, timedelta)):
+    if isinstance(value, (date, timedelta)):
         return json.dumps(to_string(value))
     if isinstance(value, bytes):
         return json.dumps(value.decode("utf-8", "backslashreplace"), ensure_ascii=False)

@@ -34,6 +34,8 @@ from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
 from esb.config.sections.decisions import read_decision
 from esb.config.sections.error_policies import apply_policies
+from esb.config.sections.expressions import with_bus_times
+from esb.config.sections.holidays import read_holiday_files
 from esb.config.sections.logins import read_auth, read_secrets
 from esb.config.sections.lookups import check_lookup_secrets, read_lookup
 from esb.config.sections.parse_context import DefinedNames, ParseContext
@@ -222,11 +224,13 @@ class ConfigBuilder:
                 self._files.contracts, [found.component.tree for _, found in components.codecs]
             ),
             file_texts=self._files.texts,
+            holiday_files=read_holiday_files(files.folder, files.texts, stored),
             stored_tables=stored,
             raw_values=self._merged,
             environment=self._files.environment,
             source_map=self._diagnostics.source_map,
         )
+        config = replace(config, var=with_bus_times(config.var, config))
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

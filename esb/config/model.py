@@ -671,6 +671,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """The limits of `retain_by_class` that hold for each route and `topic:NAME`."""
     file_texts: Mapping[str, str] = {}
     """The text of each file."""
+    holiday_files: Mapping[str, bytes] = {}
+    """The files that `addWorkdays` may name."""
     stored_tables: Mapping[str, bytes] = {}
     """The contents that were read in place of files in a read-only folder."""
     raw_values: Mapping[str, Any] = {}

@@ -63,7 +63,7 @@ def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
         return int(number) if _is_whole(number) else text if "string" in accepted else number
     if "bool" in accepted and (truth := truth_in(text)) is not None:
         return truth
-    if "timestamp" in accepted and (moment := time_in(scope, text)) is not None:
+    if "timestamp" in accepted and "string" not in accepted and (moment := time_in(scope, text)) is not None:
         return moment
     return text.strip()
 

@@ -63,6 +63,8 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
         kind = "list" if call is reverse else "size"  # indexOf searches a text, unless the names show a list
         use = repeated.list_use(node.arguments[0], repeated.known_origins(compiler), kind=kind)
         return rule_of(node).choose("one element", call, partial(_with_list_of_one, call, use))
+    if function.call_at_place is not None and node.rules is not None and not is_new(node):
+        return function.call_at_place(node.rules.text[node.start : node.end][:200])
     if node.rules is None or call not in BY_VALUE:
         return call
     return rule_of(node).choose("lists", call, BY_VALUE[call])

@@ -1,4 +1,4 @@
-"""Conversions between types: int(), uint(), double(), decimal(), string(), bytes(), bool(), timestamp(), duration()."""
+"""Conversions between types: int(), uint(), double(), decimal(), string(), bytes(), bool(), duration()."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from esb.expressions.operators import (
     checked_int,
     checked_uint,
 )
-from esb.expressions.time_arithmetic import checked_duration, checked_timestamp
-from esb.expressions.time_functions import NS_PER_SECOND, read_duration, read_timestamp, write_duration, write_timestamp
+from esb.expressions.time_arithmetic import checked_duration
+from esb.expressions.time_functions import NS_PER_SECOND, read_duration, write_duration, write_timestamp
 from esb.expressions.values import INT_MAX, INT_MIN, DoubleLiteral, Uint, timestamp_ns
 
 _INTEGER: Final = re.compile(r"[+-]?\d{1,40}", re.ASCII)
@@ -183,17 +183,6 @@ def to_bool(value: Any) -> bool:
             return False
         raise UnreadableValue(value, "is neither true nor false")
     raise TypeMismatch("bool()", value)
-
-
-def to_timestamp(value: Any) -> datetime:
-    """`timestamp(x)`: RFC 3339, or whole seconds since 1970."""
-    if isinstance(value, datetime):
-        return value
-    if type(value) is int:
-        return checked_timestamp(value * NS_PER_SECOND)
-    if type(value) is str:
-        return read_timestamp(value)
-    raise TypeMismatch("timestamp()", value)
 
 
 def to_duration(value: Any) -> timedelta:

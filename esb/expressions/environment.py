@@ -11,13 +11,16 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from esb.expressions import collection_functions, encoding_functions, number_functions, text_parts
+from esb.expressions.calendar_functions import Holidays, no_holidays
 from esb.expressions.case_list import Cases
-from esb.expressions.functions import STANDARD, Function, date_functions, plugin_functions
+from esb.expressions.functions import STANDARD, Function, plugin_functions
 from esb.expressions.lexer import syntax_error
 from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import Program
 from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
 from esb.expressions.templates import TemplateProgram
+from esb.expressions.time_checks import TimeChecks
+from esb.expressions.time_signatures import time_functions
 from esb.expressions.type_checker import TypeChecker
 from esb.message.config_format import ConfigFormat
 from esb.redaction import Secrets
@@ -60,6 +63,7 @@ class Environment:
         checked: bool = True,
         format: ConfigFormat | None = None,
         secrets: Secrets | None = None,
+        holidays: Holidays = no_holidays,
     ) -> None:
         is_of_messages = variables is None or not variables.isdisjoint(VARIABLES)
         self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
@@ -69,9 +73,10 @@ class Environment:
         self.functions: Final[Mapping[str, Function]] = {
             **SHIPPED_FUNCTIONS,
             "hmac": encoding_functions.Signer(secrets).declaration(),
-            **date_functions(zone),
+            **time_functions(zone, self.format, holidays),
             **plugin_functions(functions),
         }
+        self._times = TimeChecks(zone, self.format, holidays, self.functions)
         self._container = container
         self._reports_findings = checked
         self._programs: dict[str, Program] = {}
@@ -108,6 +113,7 @@ class Environment:
 
     def _check_types(self, text: str, tree: Any) -> tuple[Any, tuple[Finding, ...]]:
         checker = TypeChecker(text, self.functions, self.variables, _VARIABLE_TYPES, self._container, self.format)
+        checker.review = self._times.review
         typed = checker.check(tree)
         if not self._reports_findings:
             return typed, ()

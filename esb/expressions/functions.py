@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from datetime import datetime, timedelta, tzinfo
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
@@ -16,7 +16,6 @@ from esb.expressions import format_function as formats
 from esb.expressions import list_functions as lists
 from esb.expressions import pattern_functions as patterns
 from esb.expressions import text_functions as texts
-from esb.expressions import time_functions as times
 from esb.expressions.operators import MAX_LENGTH, Meter, TypeMismatch, checked_int, exact_decimals
 from esb.expressions.value_lists import sort_by_in_format_1
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
@@ -46,6 +45,8 @@ class Function(Struct, frozen=True):
     """Allows more arguments than types."""
     call_in_scope: Callable[..., Any] | None = None
     """The same function for values that are not constant, with the scope as the first argument."""
+    call_at_place: Callable[[str], Callable[..., Any]] | None = None
+    """Gives the same function for a text of the configuration. In format 1 it notes the differences that it meets."""
     wants_meter: bool = False
     """Whether the step meter is passed before the arguments, after the scope."""
     has_key: bool = False
@@ -209,12 +210,11 @@ _SCALARS: Final = "string|bytes|bool|int|uint|double|decimal|timestamp|day|durat
 _NUMBERS: Final = "int|uint|double|decimal"
 _SIZED: Final = "string|bytes|list|map"
 _CONVERSIONS: Final = {
-    "int": (conversions.to_int, f"string|{_NUMBERS}|timestamp"),
+    "int": (conversions.to_int, f"string|{_NUMBERS}|timestamp|day"),
     "uint": (conversions.to_uint, f"string|{_NUMBERS}"),
     "string": (conversions.to_string, _SCALARS),
     "bytes": (conversions.to_bytes, "string|bytes"),
     "bool": (conversions.to_bool, "string|bool"),
-    "timestamp": (conversions.to_timestamp, "string|int|timestamp"),
     "duration": (conversions.to_duration, "string|int|duration"),
 }
 _STANDARD_FUNCTIONS: Final = [
@@ -297,21 +297,8 @@ _STANDARD_FUNCTIONS: Final = [
     Function("isLuhn", cleansing.is_luhn, ("string",), "bool"),
     Function("isGtin", cleansing.is_gtin, ("string",), "bool"),
     Function("translate", cleansing.translate, ("string|int", "map", "dyn"), "dyn", 2),
-    *(_method(name, get, "timestamp|duration string", "int", 1) for name, get in times.GETTERS.items()),
 ]
 STANDARD: Final[Mapping[str, Function]] = {function.name: function for function in _STANDARD_FUNCTIONS}
-
-
-def date_functions(zone: tzinfo) -> dict[str, Function]:
-    """The functions `date`, `plainDate` and `formatDate`, with `zone` as the default time zone."""
-    dates = times.DateFunctions(zone)
-    return {
-        "date": Function("date", dates.parse_date, ("string", "string|list", "string"), "timestamp", 2),
-        "plainDate": Function("plainDate", dates.plain_date, ("string|timestamp", "string|list"), "string", 1),
-        "formatDate": Function(
-            "formatDate", dates.format_date, ("timestamp|string", "string", "string"), "string", 2, "both"
-        ),
-    }
 
 
 def plugin_functions(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Function]:

@@ -1,19 +1,19 @@
-"""Timestamps and durations: parsing, formatting, their parts in a time zone, and dates with a format."""
+"""Timestamps and durations: parsing, formatting, and their parts in a time zone."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 from esb.expressions.operators import TypeMismatch, UnreadableValue
-from esb.expressions.time_arithmetic import checked_duration, checked_timestamp
-from esb.expressions.values import duration_ns, in_zone, is_written_in_zone, timestamp_ns
-from esb.message.scalar_format import read_moment, spell_moment
+from esb.expressions.time_arithmetic import NS_PER_DAY, checked_duration, checked_timestamp
+from esb.expressions.values import duration_ns, is_written_in_zone, timestamp_ns
+from esb.message.scalar_format import spell_moment
 
 _TIMESTAMP: Final = re.compile(
     r"(\d{4,5}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?([Zz]|[+-]\d\d:\d\d)", re.ASCII
@@ -30,16 +30,19 @@ _UNIT_NS: Final = {
     "ns": 1,
 }
 _OFFSET: Final = re.compile(r"([+-]?)(\d\d):(\d\d)", re.ASCII)
-_TIME_OF_DAY: Final = re.compile(r"%[HIcX]")
-_YEAR: Final = re.compile(r"%[YyGcxDF]")
-_FRACTION: Final = re.compile(r"(?<=:\d\d)[.,](\d{1,9})", re.ASCII)
-_WIDTHS: Final = {"Y": 4, "G": 4, "j": 3, "u": 1, "w": 1, "f": 0} | dict.fromkeys("ymdHIMSUWV", 2)
-"""The digits of each number in a format. A fraction has no fixed width."""
-_COMPACT_RUN: Final = re.compile(rf"((?:%[{''.join(_WIDTHS)}]|\d){{2,}})|%.")
-"""Numbers of a format that have no separator between them. The second choice skips any other directive."""
-_DIGIT: Final = re.compile(r"\d")
-_PLAIN_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
+_COUNT: Final = r"(\d{1,20}(?:[.,]\d{1,9})?)"
+_ISO_DURATION: Final = re.compile(
+    rf"P(?:0+Y)?(?:0+M)?(?:(\d{{1,20}})W)?(?:(\d{{1,20}})D)?(?:T(?:{_COUNT}H)?(?:{_COUNT}M)?(?:{_COUNT}S)?)?(?<=[A-Z])(?<![PT])",
+    re.ASCII,
+)
+_MONTHS_OR_YEARS: Final = re.compile(r"P(?:\d+Y|\d+M)|\d+ ?(?:y|mo|M)")
+_DAYS_OR_WEEKS: Final = re.compile(r"(\d{1,9}) ?([dw])", re.IGNORECASE)
 NS_PER_SECOND: Final = 10**9
+
+
+def is_rfc_3339(text: str) -> bool:
+    """Whether a text has a day, a time and an offset."""
+    return _TIMESTAMP.fullmatch(text) is not None
 
 
 def read_timestamp(text: str) -> datetime:
@@ -70,14 +73,27 @@ def write_timestamp(value: datetime) -> str:
 
 
 def read_duration(text: str) -> timedelta:
-    """Parses `1h30m`, `-1.5s`, `250ms`. Raises ExpressionError."""
+    """Parses `1h30m`, `-1.5s`, `250ms`, and ISO 8601: `P14D`, `PT1H30M`. Raises ExpressionError."""
     sign, rest = (-1, text[1:]) if text[:1] == "-" else (1, text.removeprefix("+"))
+    if (iso := _ISO_DURATION.fullmatch(rest.strip())) is not None:
+        weeks, days, *clock = (Decimal((count or "0").replace(",", ".")) for count in iso.groups())
+        calendar_days = int(weeks * 7 + days)
+        nanoseconds = sum(int(count * _UNIT_NS[unit]) for count, unit in zip(clock, "hms", strict=True))
+        return checked_duration(sign * (calendar_days * NS_PER_DAY + nanoseconds), sign * calendar_days)
     parts = _DURATION_PART.findall(rest)
     if rest == "0":
         return timedelta(0)
     if not parts or "".join(count + unit for count, unit in parts) != rest or len(rest) > 100:
-        raise UnreadableValue(text, "is not a duration; write for example 1h30m")
+        raise UnreadableValue(text, f"is not a duration; {_duration_hint(rest[:100])}")
     return checked_duration(sign * sum(int(Decimal(count) * _UNIT_NS[unit]) for count, unit in parts))
+
+
+def _duration_hint(text: str) -> str:
+    if _MONTHS_OR_YEARS.match(text):
+        return "months and years differ in length: write addMonths(day, n)"
+    if found := _DAYS_OR_WEEKS.match(text):
+        return f'write "P{found[1]}{found[2].upper()}", or addDays(day, n)'
+    return "write for example 1h30m"
 
 
 def write_duration(value: timedelta) -> str:
@@ -112,9 +128,13 @@ def _getter(name: str, part_of: Callable[[datetime], int], unit_ns: int | None =
 
     def get(value: Any, where: Any = None) -> int:
         if isinstance(value, datetime):
-            if where is not None and type(where) is not str:
+            zone = parse_zone(where) if type(where) is str else UTC if where is None else where
+            if not isinstance(zone, tzinfo):
                 raise TypeMismatch(f"{name}()", where, argument=1)
-            return part_of(value.astimezone(UTC if where is None else parse_zone(where)))
+            try:
+                return part_of(value.astimezone(zone))
+            except OverflowError:  # 9999-12-31T23:59:59Z stands for "no end"
+                return part_of(value)
         if unit_ns is not None and where is None and isinstance(value, timedelta):
             whole = duration_ns(value)
             return -(-whole // unit_ns) if whole < 0 else whole // unit_ns
@@ -131,7 +151,7 @@ def _milliseconds(value: Any, where: Any = None) -> int:
     return _getter("getMilliseconds", lambda at: at.microsecond // 1000)(value, where)
 
 
-GETTERS: Final = {
+GETTERS: Final[Mapping[str, Callable[..., int]]] = {
     "getFullYear": _getter("getFullYear", lambda at: at.year),
     "getMonth": _getter("getMonth", lambda at: at.month - 1),
     "getDate": _getter("getDate", lambda at: at.day),
@@ -143,154 +163,3 @@ GETTERS: Final = {
     "getSeconds": _getter("getSeconds", lambda at: at.second, NS_PER_SECOND),
     "getMilliseconds": _milliseconds,
 }
-
-
-class AmbiguousTime(UnreadableValue):
-    """A local time that is two moments, or none, because the clocks are changed."""
-
-
-def _check_unambiguous(local: datetime, text: str) -> None:
-    """Raises AmbiguousTime unless a local time is exactly one moment in its zone."""
-    offsets = [local.replace(fold=fold).utcoffset() for fold in (0, 1)]
-    if offsets[0] == offsets[1]:
-        return
-    exists = local.astimezone(UTC).astimezone(local.tzinfo).replace(tzinfo=None) == local.replace(tzinfo=None)
-    if exists:
-        first, second = (_write_offset(offset) for offset in offsets)
-        reason = f"occurs twice in {local.tzinfo}, because the clocks go back; read its offset with %z, or write"
-        raise AmbiguousTime(text, f'{reason} "{first}" or "{second}" as the third argument of date()')
-    raise AmbiguousTime(text, f"does not exist in {local.tzinfo}, because the clocks go forward; correct the time")
-
-
-def _write_offset(offset: timedelta | None) -> str:
-    minutes = (offset or timedelta(0)) // timedelta(minutes=1)
-    return f"{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
-
-
-def _read_by_format(text: str, form: str) -> datetime:
-    """strptime, which reads `0830` with `%H%M%S` as 08:03:00. Here numbers without a separator between them must have
-    their full widths. Raises ValueError."""
-    stamp = _strptime(text, form)
-    runs = [run for run in _COMPACT_RUN.findall(form) if run]
-    if runs and not _has_full_widths(_DIGIT.sub("1", text), form):
-        raise ValueError(text)
-    if any("%f" in run and strftime(stamp, run.partition("%f")[0]) not in text for run in runs):
-        raise ValueError(text)  # the fraction has taken digits of an invalid number before it
-    return stamp
-
-
-def _strptime(text: str, form: str) -> datetime:
-    if "%Y" in form or _YEAR.search(form.replace("%%", "")):
-        return datetime.strptime(text, form)
-    return datetime.strptime(f"1900|{text}", f"%Y|{form}")  # Python 3.15 refuses a day without a year
-
-
-@lru_cache(maxsize=1000)
-def _has_full_widths(shape: str, form: str) -> bool:
-    """Whether a text in which each digit is 1 fits the format with as many ones in place of its compact numbers."""
-
-    def ones(run: re.Match[str]) -> str:
-        return re.sub(r"%([^f])", lambda found: "1" * _WIDTHS[found[1]], run[0]) if run[1] else run[0]
-
-    fixed = _DIGIT.sub("1", _COMPACT_RUN.sub(ones, form))
-    try:
-        _strptime(shape if " " in form else shape.replace(" ", "1"), fixed)  # a day may be padded with a space
-    except ValueError:
-        return False
-    return True
-
-
-def _only_result(value: Any, forms: Sequence[Any], read: Callable[[Any], Any]) -> Any:
-    """Returns the result that all fitting formats agree on. Raises ExpressionError."""
-    found: dict[Any, Any] = {}
-    for form in forms:
-        try:
-            found.setdefault(read(form), form)
-        except AmbiguousTime:
-            raise
-        except UnreadableValue:
-            continue
-    if len(found) == 1:
-        return next(iter(found))
-    listed = ", ".join(f'"{form}"' for form in (found.values() if found else forms))[:200]
-    raise UnreadableValue(
-        value, f"is another date by each of {listed}" if found else f"is no date of the forms {listed}"
-    )
-
-
-def _read_day(text: str, form: Any) -> str:
-    if form is not None and type(form) is not str:
-        raise TypeMismatch("plainDate()", form, argument=1)
-    try:
-        return (read_moment(text) if form is None else _read_by_format(text, form)).date().isoformat()
-    except (ValueError, re.error):
-        raise UnreadableValue(text, f'is no date of the form "{(form or "%Y-%m-%d")[:40]}"') from None
-
-
-class DateFunctions:
-    """Dates with a format of strftime. The time zone of the bus applies when the text has none."""
-
-    def __init__(self, default_zone: tzinfo) -> None:
-        self._default_zone = default_zone
-
-    def _zone(self, where: Any, function: str) -> tzinfo:
-        if where is None:
-            return self._default_zone
-        if type(where) is not str:
-            raise TypeMismatch(function, where, argument=2)
-        return parse_zone(where)
-
-    def parse_date(self, value: Any, form: Any, where: Any = None) -> datetime:
-        """`date("24.12.2026", "%d.%m.%Y")`: the timestamp of a text. %z reads the offset from the text. With a list of
-        formats, `["%d.%m.%Y", "%Y-%m-%d"]`, all formats that fit must give the same timestamp."""
-        if isinstance(form, (list, tuple)):
-            agreed: datetime = _only_result(value, form, lambda one: self.parse_date(value, one, where))
-            return agreed
-        if type(value) is not str or type(form) is not str:
-            raise TypeMismatch(
-                "date()", *((form,) if type(value) is str else (value,)), argument=int(type(value) is str)
-            )
-        text, fraction = value, ""
-        if "%f" in form and (found := _FRACTION.search(value)) and len(found[1]) > 6:
-            text, fraction = value[: found.start(1) + 6] + value[found.end() :], found[1][6:]
-        try:
-            stamp = _read_by_format(text, form)
-            if stamp.tzinfo is None:
-                stamp = stamp.replace(tzinfo=self._zone(where, "date()"))
-                if _TIME_OF_DAY.search(form.replace("%%", "")):
-                    _check_unambiguous(stamp, value)
-            moment = checked_timestamp(timestamp_ns(stamp) + int(fraction.ljust(3, "0") or "0"))
-            return in_zone(moment, self._default_zone)
-        except (ValueError, re.error):
-            raise UnreadableValue(value, f'is no date of the form "{form[:40]}"') from None
-
-    def plain_date(self, value: Any, form: Any = None) -> str:
-        """`plainDate("24.12.2026", "%d.%m.%Y")`: a day without a time, as the text `2026-12-24`. A text keeps the day
-        that it names. A timestamp has its day in the time zone of the bus, or in the one that `form` names."""
-        if isinstance(value, datetime):
-            return value.astimezone(self._zone(form, "plainDate()")).date().isoformat()
-        if type(value) is not str:
-            raise TypeMismatch("plainDate()", value)
-        if isinstance(form, (list, tuple)):
-            return str(_only_result(value, form, lambda one: _read_day(value, one)))
-        return _read_day(value, form)
-
-    def format_date(self, value: Any, form: Any, where: Any = None) -> str:
-        """`formatDate(now, "%d.%m.%Y %H:%M")`: in the time zone of the bus, or in a named one. A plain date
-        keeps its day in every zone."""
-        if type(value) is str and type(form) is str and _PLAIN_DATE.fullmatch(value):
-            day = date.fromisoformat(_read_day(value, None))
-            return strftime(datetime(day.year, day.month, day.day, tzinfo=self._zone(where, "formatDate()")), form)
-        if not isinstance(value, datetime) or type(form) is not str:
-            moment_given = isinstance(value, datetime)
-            raise TypeMismatch("formatDate()", form if moment_given else value, argument=int(moment_given))
-        return strftime(value.astimezone(self._zone(where, "formatDate()")), form)
-
-
-def strftime(value: datetime, form: str) -> str:
-    """strftime with a four-digit year on every platform (C writes 1 for the year 1)."""
-    form = re.sub(r"%%|%Y", lambda found: found[0] if found[0] == "%%" else f"{value.year:04}", form)
-    try:
-        return value.strftime(form)
-    except ValueError as error:
-        raise UnreadableValue(form, f"is no format of a date: {error}") from None

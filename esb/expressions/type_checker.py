@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -36,7 +36,6 @@ from esb.expressions.syntax_tree import (
     path_of,
 )
 from esb.expressions.text_functions import compile_pattern
-from esb.expressions.time_functions import parse_zone
 from esb.expressions.values import TYPE_VALUES, type_name
 from esb.message.config_format import ConfigFormat
 
@@ -68,6 +67,8 @@ class TypeChecker:
         self.text = text
         self.format = format
         self.findings: list[Finding] = []
+        self.review: Callable[[Any, Any, list[Finding]], Any] = lambda _written, checked, _findings: checked
+        """Gets each part as it is written and as it is checked. It may add findings, and returns the part."""
         self._functions = known
         self._variables = variables
         self._types = types
@@ -85,7 +86,8 @@ class TypeChecker:
     def check(self, node: Any) -> Any:
         """Returns the node with types, resolved names and rules."""
         made = self._typed(node)
-        return replace(made, rules=self._rules) if self._reads_message(made) else made
+        made = self.review(node, replace(made, rules=self._rules) if self._reads_message(made) else made, self.findings)
+        return replace(made, rules=self._rules) if made.type == "day" else made  # CEL has no rules for days
 
     def _reads_message(self, node: Any) -> bool:
         if isinstance(node, Name):
@@ -294,8 +296,6 @@ class TypeChecker:
             compile_pattern(last.value)
         elif node.name == "phone":
             dialling_rules(last.value)
-        elif self._functions[node.name].argument_types[:1] == ("timestamp|duration",):
-            parse_zone(last.value)
 
     def _operator(self, node: Call) -> Any:
         hyphen = hyphenated_field(node, self.text, self._variables | self._locals.keys()) if node.name == "-" else None

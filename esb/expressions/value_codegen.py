@@ -16,6 +16,7 @@ from esb.expressions.operator_types import is_cel_arithmetic, is_double_literal,
 from esb.expressions.spellings import truth_in
 from esb.expressions.syntax_tree import Call, Constant, Index, ListLiteral, Logic, Macro, Name, Select, Ternary, is_new
 from esb.expressions.value_comparisons import Comparison
+from esb.expressions.values import CalendarDuration
 from esb.message.element_text import operand_text
 from esb.message.value_rules import has_no_value
 
@@ -281,7 +282,7 @@ def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -
     meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"
     new = {"texts": arithmetic.join_texts, "unknown": arithmetic.add_fields}.get(meaning)
     new = new or arithmetic.CALCULATIONS[operator]
-    if is_new(node):
+    if is_new(node) or any(map(_may_have_calendar_days, node.arguments)):
         general = f"{compiler.constant(new)}({compiler.scope}, {left}, {right})"
         return _with_quick_ints(operator, left, right, general) if meaning == "numbers" else general
     left, right = (
@@ -294,6 +295,11 @@ def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -
     call = f"{compiler.constant(watched)}({compiler.scope}, {left}, {right})"
     kind = "int" if operator == "/" else "str"
     return f"{call} if type({left}) is {kind} else {old.__name__}({left}, {right})"
+
+
+def _may_have_calendar_days(node: Any) -> bool:
+    """Days of the calendar need the time zone of the bus, in format 1 too."""
+    return node.type == "duration" and (not isinstance(node, Constant) or isinstance(node.value, CalendarDuration))
 
 
 def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:

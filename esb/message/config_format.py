@@ -58,6 +58,24 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     ),
     # -- keys and tables
     # -- days and times
+    "day": Difference(
+        "Days",
+        '`date("01.01.2027", "%d.%m.%Y")`, `plainDate(x)`, `today`',
+        "`date()` gives a timestamp at midnight, the others a text",
+        "a day: `2027-01-01` in texts, a date in workbooks, HL7, EDI and databases",
+    ),
+    "time_in_zone": Difference(
+        "Times",
+        "`now.getHours()` and `string(now)` at noon in Berlin",
+        "11 and `11:00:00Z`: in UTC",
+        "12 and `12:00:00+01:00`: in the time zone of the bus, also in templates and writers",
+    ),
+    "day_of_text": Difference("Days", '`plainDate("2026-02-28T23:00:00Z")` in Berlin', "28 February", "1 March"),
+    "day_as_number": Difference("Days", "`timestamp(20260301)`", "seconds since 1970", "the start of 1 March 2026"),
+    "two_digit_year": Difference("Date formats", "`%y` of 55", "2055: from 1969 to 2068", "1955: from 1950 to 2049"),
+    "date_format": Difference(
+        "Date formats", '`formatDate(t, "dd.MM.yyyy")`, `%Y-%M-%d`', "used as written, with a warning", "an error"
+    ),
     # -- maps
     # -- functions
     "format": Difference(

@@ -5,9 +5,13 @@ from __future__ import annotations
 
 import codecs
 import re
+from datetime import date, tzinfo
 from typing import Any, Final
 
 from msgspec import Struct
+
+from esb.message.dates.date_format import parse_format
+from esb.message.dates.writing import write_date
 
 _DURATION_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 _SIZE_UNITS: Final = {
@@ -262,10 +266,21 @@ class Encoding(str):
         return cls(found.name)
 
 
+class DateFormat(str):
+    """A format for writing days and times, as in `formatDate`: `"%d.%m.%Y"`. It is checked with the configuration."""
+
+    __slots__ = ()
+
+    def write(self, value: date, zone: tzinfo) -> str:
+        """A day, or a time as the clocks of `zone` show it. A format that ends with `Z` or names UTC writes UTC."""
+        form = parse_format(str(self))
+        return write_date(value, form, form.zone or zone)
+
+
 _REFUSED_ENCODINGS: Final = ("utf-7", "iso2022", "hz", "unicode-escape", "raw-unicode-escape", "punycode", "idna")
 
-OPTION_TYPES: Final = (Duration, Size, Rate, Percent, Expression, Template, Secret, Encoding)
-_TEXT_TYPES: Final = (Expression, *QUOTING, Secret)
+OPTION_TYPES: Final = (Duration, Size, Rate, Percent, Expression, Template, Secret, Encoding, DateFormat)
+_TEXT_TYPES: Final = (Expression, *QUOTING, Secret, DateFormat)
 
 
 def decode_option(kind: type, value: Any) -> Any:

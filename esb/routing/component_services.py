@@ -20,7 +20,7 @@ from esb.config.contracts import Contract, ContractFolder
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
-from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone
+from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
 from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule, RuleIndex
 from esb.config.tables.lookup import Lookup
@@ -200,10 +200,8 @@ class BusServices(Services):
             msgspec.structs.replace(config, lookups=self._lookups), registry
         )
         self.secrets = Secrets(config.secrets, config.folder)
-        self.environment = Environment(
-            functions, config.bus.budget, self.zone, format=self.format, secrets=self.secrets
-        )
-        rules = Environment(registry.functions, config.bus.budget, self.zone, RULE_VARIABLES, format=self.format)
+        self.environment = environment_of(config, functions, self.format, secrets=self.secrets)
+        rules = environment_of(config, registry.functions, self.format, RULE_VARIABLES, self.secrets)
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
@@ -337,7 +335,7 @@ class BusServices(Services):
     @cached_property
     def _template_environments(self) -> tuple[Environment, Environment]:
         """They refuse variables that do not exist at a placeholder, since the linter does not see text templates."""
-        make = partial(Environment, self._functions, self.config.bus.budget, self.zone, format=self.format)
+        make = partial(environment_of, self.config, self._functions, self.format, secrets=self.secrets)
         return make(MESSAGE_VARIABLES), make(MESSAGE_VARIABLES | {"item"})
 
     def is_preview(self) -> bool:

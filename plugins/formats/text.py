@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
+from datetime import date
 from typing import Any, Final, Literal
 
 from esb_plugins.formats.fixed.records import TextForm, read_records
@@ -23,6 +24,7 @@ from esb import (
     Size,
     as_declared,
     hook,
+    spell_moment,
 )
 
 _CHARSETS: Final = (("cp125", "windows-125"), ("iso8859", "iso-8859"), ("-le", "le"), ("-be", "be"), ("-sig", ""))
@@ -113,6 +115,8 @@ class TextCodec:
 def _text(value: Any, place: str) -> str:
     if isinstance(value, Mapping) and value.keys() == {"text"}:
         value = value["text"]
+    if isinstance(value, date):
+        return spell_moment(value)
     if not isinstance(value, str):
         raise EncodeError("a text is written from an object with one field, text; make it with a map", place=place)
     return value

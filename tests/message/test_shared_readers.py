@@ -15,7 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from support.open_codecs import csv_codec
 
-from esb import cell_value
+from esb import DateFormat, cell_value
 from esb.config.contracts.value_types import from_text
 from esb.config.key_files import parse_expiry
 from esb.expressions.file_numbers import decimal_of_file
@@ -53,7 +53,7 @@ def test_a_time_that_python_would_misread_is_refused(text: str) -> None:
 def test_csv_and_avro_write_the_day_of_the_time_zone_of_the_bus() -> None:
     zone, evening = ZoneInfo("Europe/Berlin"), datetime(1970, 1, 1, 23, 30, tzinfo=UTC)
     rows = [{"a": at} for at in (evening, datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC))]
-    written = Writer(WriteOptions(dates="%d.%m.%Y", zone=zone)).write(rows)
+    written = Writer(WriteOptions(dates=DateFormat("%d.%m.%Y"), zone=zone)).write(rows)
     assert written.split() == [b"a", b"02.01.1970", b"01.01.0001", b"31.12.9999"]
     assert ValueConverter({"type": "int", "logicalType": "date"}, zone).convert(evening, "body") == 1
 

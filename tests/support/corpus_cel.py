@@ -15,7 +15,8 @@ from msgspec import Struct
 
 from esb.errors import EsbError
 from esb.expressions import Environment, Optional, Uint
-from esb.expressions.conversions import to_duration, to_timestamp
+from esb.expressions.conversions import to_duration
+from esb.expressions.time_functions import read_timestamp
 from esb.expressions.values import TypeName
 from esb.message.config_format import ConfigFormat
 
@@ -88,7 +89,7 @@ def value_of(given: Mapping[str, Any]) -> Any:
         case "mapValue":
             return {value_of(entry["key"]): value_of(entry["value"]) for entry in value.get("entries", [])}
         case "objectValue":
-            convert = to_timestamp if value["@type"].endswith("Timestamp") else to_duration
+            convert = read_timestamp if value["@type"].endswith("Timestamp") else to_duration
             return convert(value["value"])
         case _:
             return value

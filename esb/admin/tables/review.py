@@ -90,7 +90,7 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
 async def _add_effects(
     control: ControlBus, request: ReviewRequest, table: Table, changed: Replanner, review: Review
 ) -> None:
-    if table.kind == "holidays":
+    if table.kind == "holidays" and table.name not in table.config.holiday_files:
         review["summary"] = ["closed days change when messages are sent, not their content"]
         return
     bus = control.require_bus()

@@ -17,9 +17,9 @@ from esb.config.contracts.value_types import Reading
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
 from esb.expressions import Environment
+from esb.expressions.date_functions import DateFunctions
 from esb.expressions.repetition_codegen import body_fields
 from esb.expressions.repetitions import KEEPS_MISSING
-from esb.expressions.time_functions import DateFunctions
 from esb.message.message import Message, MessageScope
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
@@ -90,7 +90,8 @@ class FieldChecker:
         """Compiles the fast check on first use: `esb check` does not need it."""
         found = self._readings.get((typed, mark, is_changed))
         if found is None:
-            reading, fields = Reading(typed, mark, DateFunctions(self._zone), is_changed), self._field_list
+            dates = DateFunctions(self._zone, self._environment.format, f"contracts/{self._name}.toml")
+            reading, fields = Reading(typed, mark, dates, is_changed), self._field_list
             is_valid = compile_check(fields.root, explain_invalid, reading=reading, closed=not fields.allows_others)
             found = self._readings[typed, mark, is_changed] = reading, is_valid
         return found

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.config.contracts.value_types import Kind, Range
+from esb.errors import Problem
 from esb.expressions import Program
 from esb.message.path_choice import PathChoice
 from esb.message.positions import is_position
@@ -22,7 +23,7 @@ RULE_VARIABLES: Final = frozenset({"body", "header", "codes", "now", "today", "m
 
 class FieldSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The settings of one field. `range` is `"1..100"`. `length` is a number or such a range: the characters of a text
-    or the items of a list. `format` has the strptime formats of a date or a timestamp."""
+    or the items of a list. `format` has the formats of a date or a timestamp."""
 
     type: Kind | None = None
     format: str | tuple[str, ...] = ""
@@ -89,6 +90,7 @@ class FieldList(Struct, frozen=True):
     allows_others: bool
     rule_specs: Sequence[RuleSpec]
     lines: Sequence[FieldLine] = ()
+    warnings: Sequence[Problem] = ()
 
     def to_json_schema(self) -> dict[str, Any]:
         """The field list as JSON Schema, as far as that can express it. Fields and rules whose severity is `note` or

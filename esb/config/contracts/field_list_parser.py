@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.contracts.field_list import Field, FieldLine, FieldList, FieldSpec, Rule, RuleSpec, root_of
 from esb.config.contracts.value_types import Kind, Range, parse_range
@@ -16,6 +17,7 @@ from esb.config.contracts.void_settings import find_void_settings
 from esb.config.model import Place
 from esb.config.toml import structs as values
 from esb.config.toml import syntax
+from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, ExpressionError
 from esb.expressions import Environment, ExpressionProblems
@@ -44,9 +46,9 @@ def read_field_list(file: Path, environment: Environment | None) -> FieldList:
     diagnostics = Diagnostics(SourceMap())
     diagnostics.source_map.main = TomlFile(str(file), file.parent, text)
     field_list = FieldListParser(content, diagnostics, environment).parse()
-    if field_list is None or diagnostics.problems:
+    if field_list is None or diagnostics.errors:
         raise ConfigError(diagnostics.sorted())
-    return field_list
+    return replace(field_list, warnings=diagnostics.sorted())
 
 
 class FieldListParser:
@@ -81,7 +83,14 @@ class FieldListParser:
         field_list = FieldList(root_of(lines), rules, head.codes, head.others, head.rule, lines)
         for place, message, hint in find_void_settings(field_list, places):
             self._report(place, message, hint)
+        for line, place in zip(lines, places, strict=True):
+            self._check_date_formats(line.field.spec, (*place, "format"))
         return field_list
+
+    def _check_date_formats(self, spec: FieldSpec, place: Place) -> None:
+        if self._environment is not None:
+            for form in filter(None, [spec.format] if isinstance(spec.format, str) else spec.format):
+                check_date_format(form, place, self._environment.format.version, self._diagnostics, is_read=True)
 
     def _compile_rules(self, specs: Sequence[RuleSpec], environment: Environment) -> list[Rule]:
         rules = [self._compile_rule(spec, ("rule", index), environment) for index, spec in enumerate(specs)]

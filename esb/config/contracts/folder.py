@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
@@ -15,7 +16,7 @@ from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.schema_expander import SUFFIXES
 from esb.config.contracts.versions import VersionedContract, accepted_versions, read_version_policy
-from esb.errors import OptionError
+from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*@[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -34,6 +35,12 @@ class ContractFolder:
         """All contracts as `NAME@VERSION`, sorted."""
         files = self.folder.iterdir() if self.folder.is_dir() else ()
         return sorted({file.stem for file in files if file.suffix in SUFFIXES and _NAME.fullmatch(file.stem)})
+
+    def warnings(self, name: str) -> Sequence[Problem]:
+        """The warnings of a field list. There are none for another contract, or for an invalid one."""
+        with suppress(ConfigError, OSError):
+            return read_field_list(self.folder / f"{name}.toml", self._environment).warnings
+        return ()
 
     def openapi_schemas(self) -> list[str]:
         """All named schemas of OpenAPI documents, `shop.openapi.yaml#/components/schemas/Order`. Documents that cannot

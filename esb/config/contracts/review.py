@@ -38,6 +38,7 @@ def check_contracts(contracts: ContractFolder, codec: Callable[[str], Codec], to
     """All problems, by file. An invalid contract that a step uses is reported where the step opens it."""
     problems: list[Problem] = []
     for name in contracts.names():
+        problems += contracts.warnings(name)
         samples = contracts.folder / f"{name}{SAMPLES_SUFFIX}"
         if samples.is_dir():
             problems += _check_samples(contracts, name, sorted(samples.iterdir()), codec)

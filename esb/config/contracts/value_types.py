@@ -11,8 +11,8 @@ from typing import Any, Final, Literal, NamedTuple
 from msgspec import Struct
 
 from esb.errors import ExpressionError
+from esb.expressions.date_functions import DateFunctions
 from esb.expressions.file_numbers import cell_number, decimal_of_file
-from esb.expressions.time_functions import DateFunctions
 from esb.message.scalar_format import read_moment
 
 Kind = Literal["text", "int", "decimal", "boolean", "date", "timestamp", "list", "map"]
@@ -108,14 +108,14 @@ class Reading(NamedTuple):
     is_changed: bool = False
 
     def value(self, kind: Kind, value: Any, forms: str | tuple[str, ...] = "") -> Any:
-        """The value as this type, with the strptime `forms` for a date. Raises ValueError."""
+        """The value as this type, with the date formats `forms`. Raises ValueError."""
         if type(value) is not str:
-            return READERS[kind](value)
+            return READERS[kind](value.isoformat() if kind == "text" and type(value) is date else value)
         try:
             if forms and kind == "date":
-                return date.fromisoformat(self.dates.plain_date(value, forms))
+                return self.dates.parse_day(value, forms)
             if forms:
-                return self.dates.parse_date(value, forms)
+                return self.dates.parse_timestamp(value, forms)
             if self.decimal_mark and not self.typed and kind in ("int", "decimal"):
                 return READERS[kind](self._number(value))
         except ExpressionError:

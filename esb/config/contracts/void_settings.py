@@ -9,7 +9,7 @@ from esb.config.contracts.field_list import FieldList, FieldSpec
 from esb.config.model import Place
 from esb.config.toml.diagnostics import closest_name, suggest_name
 from esb.errors import ExpressionError
-from esb.expressions.time_functions import DateFunctions
+from esb.expressions.date_functions import DateFunctions
 
 Finding = tuple[Place, str, str]
 """The place, the message and the hint."""
@@ -40,7 +40,7 @@ def _void_in_line(spec: FieldSpec, place: Place) -> Iterator[Finding]:
 def _reads_what_it_writes(form: str) -> bool:
     dates = DateFunctions(UTC)
     try:
-        dates.parse_date(dates.format_date(datetime(2027, 11, 28, 13, 14, 15, tzinfo=UTC), form), form)
+        dates.parse_timestamp(dates.format_date(datetime(2027, 11, 28, 13, 14, 15, tzinfo=UTC), form), form)
     except ExpressionError:
         return False
     return "%" in form

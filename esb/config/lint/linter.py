@@ -40,13 +40,14 @@ from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
 from esb.config.toml import keys
+from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
 from esb.message.tree_path import chooses_items
 from esb.plugin.effects import UNKNOWN_EFFECT
 from esb.plugin.interfaces import Component
-from esb.plugin.option_types import Expression, Secret, Template
+from esb.plugin.option_types import DateFormat, Expression, Secret, Template
 from esb.plugin.registry import Registry
 
 _URL_WITH_LOGIN: Final = re.compile(
@@ -250,6 +251,8 @@ class Linter:
                 self._expressions.check(value, here, template=False, scope=scope)
             elif isinstance(value, Secret):
                 check_reference(value, self._config.secrets, here, self._diagnostics)
+            elif isinstance(value, DateFormat):
+                check_date_format(value, here, self._config.format, self._diagnostics, is_read=False)
 
     def _check_plain_secret(self, value: Template, place: Place) -> None:
         """Reports a header or a URL that contains its secret."""

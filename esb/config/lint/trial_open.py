@@ -13,6 +13,7 @@ from esb.config.lint.linter import locate_option_error
 from esb.config.lint.spelt_values import doubts_about
 from esb.config.lint.variables import unset_in_step
 from esb.config.model import ComponentSpec, Config, StepSpec
+from esb.config.sections.expressions import warnings_of_written
 from esb.config.sections.unavailable import with_inner_steps
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import ExpressionProblems, Program
@@ -47,7 +48,8 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
 def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[Program]) -> Iterator[Problem]:
     """The problems of expressions that are known only when their step is opened."""
     for program in programs:
-        own = [Advice(found.code, found.message, found.hint) for found in program.warnings]
+        warnings = warnings_of_written(program, config, as_text=True)
+        own = [Advice(found.code, found.message, found.hint) for found in warnings]
         for code, message, hint, _ in (*own, *doubts_about(program, config)):
             severity = "error" if code.startswith("E") else "warning"
             problem = Problem(code, f"{{{program.text:.60}}}: {message}", hint, severity=severity)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from datetime import MAXYEAR, MINYEAR, datetime
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 from esb.config.lint.step_reads import StepReads
 from esb.config.lint.table_columns import missing_in_calls
 from esb.config.model import Config, Place
+from esb.config.sections.holidays import holidays_in
 from esb.config.sections.lookups import expression_functions
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
+from esb.expressions.date_functions import DateFunctions
+from esb.expressions.time_checks import review_written
 from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry
 from esb.redaction import Secrets, is_secret
@@ -46,10 +50,20 @@ _MAP_FIELD_HINT: Final = 'write { text = "EUR" } or { each = CEL, map = "NAME" }
 def build_environment(config: Config, registry: Registry) -> Environment:
     """The environment in which a bus with this configuration compiles expressions. It is used to open steps without
     running them."""
-    functions, secrets = expression_functions(config, registry), Secrets(config.secrets, config.folder)
-    return Environment(
-        functions, config.bus.budget, bus_time_zone(config), format=ConfigFormat(config.format), secrets=secrets
-    )
+    return environment_of(config, expression_functions(config, registry), ConfigFormat(config.format))
+
+
+def environment_of(
+    config: Config,
+    functions: Mapping[str, Callable[..., Any]],
+    format: ConfigFormat,
+    variables: frozenset[str] | None = None,
+    secrets: Secrets | None = None,
+) -> Environment:
+    """An environment with the budget, the time zone, the holidays and the secrets of a configuration."""
+    zone, holidays = bus_time_zone(config), holidays_in(config.holiday_files)
+    secrets = secrets or Secrets(config.secrets, config.folder)
+    return Environment(functions, config.bus.budget, zone, variables, format=format, secrets=secrets, holidays=holidays)
 
 
 def bus_time_zone(config: Config) -> ZoneInfo:
@@ -58,6 +72,23 @@ def bus_time_zone(config: Config) -> ZoneInfo:
         return ZoneInfo(config.bus.time_zone)
     except (KeyError, ValueError, OSError):
         return ZoneInfo("UTC")
+
+
+def warnings_of_written(program: Program, config: Config, *, as_text: bool) -> list[Finding]:
+    """The warnings for an expression whose value goes into a message, or with `as_text` into a text."""
+    zone, format = bus_time_zone(config), ConfigFormat(config.format)
+    return [*program.warnings, *review_written(program.tree, zone, format, as_text=as_text)]
+
+
+def with_bus_times(value: Any, config: Config) -> Any:
+    """A value of `[var]` with its timestamps as functions give them: in format 2 in the time zone of the bus."""
+    if isinstance(value, Mapping):
+        return {name: with_bus_times(item, config) for name, item in value.items()}
+    if isinstance(value, list):
+        return [with_bus_times(item, config) for item in value]
+    if isinstance(value, datetime) and MINYEAR < value.year < MAXYEAR:
+        return DateFunctions(bus_time_zone(config), ConfigFormat(config.format)).result_time(value)
+    return value
 
 
 def _texts_of(fields: Mapping[str, Any], place: Place) -> Iterator[tuple[Place, str]]:
@@ -80,12 +111,9 @@ class ExpressionChecker:
         """Each valid expression with its place, and its offset in the text there."""
         self._body_maps: set[str] = set()
         self._problems: dict[tuple[str, bool, Scope], ExpressionProblems] = {}
-        zone, functions = bus_time_zone(config), expression_functions(config, registry)
-        secrets = Secrets(config.secrets, config.folder)
+        functions = expression_functions(config, registry)
         self._environments = {
-            scope: Environment(
-                functions, config.bus.budget, zone, variables, format=ConfigFormat(config.format), secrets=secrets
-            )
+            scope: environment_of(config, functions, ConfigFormat(config.format), variables)
             for scope, variables in _VARIABLES.items()
         }
 
@@ -151,10 +179,13 @@ class ExpressionChecker:
 
     def _report_warnings(self, compiled: Program | TemplateProgram, place: Place) -> None:
         parts = [compiled] if isinstance(compiled, Program) else compiled.segments
+        as_text = isinstance(compiled, TemplateProgram)
+        is_written = as_text or place[0] == "map" or "set" in place[2:-1]
         for program in (part for part in parts if isinstance(part, Program)):
             begin = max(compiled.text.find(program.text), 0)
             self.checked.append((place, begin, program))
-            for found in program.warnings:
+            warnings = warnings_of_written(program, self._config, as_text=as_text) if is_written else program.warnings
+            for found in warnings:
                 message = message_prefix(place) + found.message
                 self._diagnostics.warn(place, found.code, message, found.hint, offset=begin + found.offset)
 

@@ -9,7 +9,7 @@ from typing import Any, get_args
 import msgspec
 from msgspec import Struct
 
-from esb.plugin.option_types import Expression, Secret, Template
+from esb.plugin.option_types import DateFormat, Expression, Secret, Template
 
 
 def leaves(
@@ -44,7 +44,7 @@ def _may_hold_text(kind: Any, seen: tuple[type[Struct], ...]) -> bool:
     since a Struct may contain itself."""
     if kind is Any:
         return True
-    if isinstance(kind, type) and issubclass(kind, (Expression, Template, Secret)):
+    if isinstance(kind, type) and issubclass(kind, (Expression, Template, Secret, DateFormat)):
         return True
     if isinstance(kind, type) and issubclass(kind, Struct):
         inner = () if kind in seen else msgspec.structs.fields(kind)

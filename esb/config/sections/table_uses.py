@@ -9,6 +9,8 @@ from msgspec import Struct
 
 from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.holidays import FUNCTION, is_named
+from esb.config.sections.option_values import leaves
 from esb.config.sections.users import is_person
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
@@ -46,6 +48,14 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
     for section in ("target", "alert"):
         for name, options in values.get(section, {}).items():
             yield from _holidays(options, (section, name))
+    yield from _workdays(config)
+
+
+def _workdays(config: Config) -> Iterator[TableUse]:
+    """The files that `addWorkdays` names in the expressions of the configuration."""
+    for place, text in leaves(config.raw_values) if config.holiday_files else ():
+        if isinstance(text, str) and FUNCTION in text and place[0] != "test":
+            yield from (TableUse("holidays", file, place) for file in config.holiday_files if is_named(file, text))
 
 
 def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:

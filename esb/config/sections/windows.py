@@ -8,8 +8,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from esb.config.model import Place
-from esb.config.policies.opening_hours import HolidayOptions, OpeningHours, parse_closed_days, parse_hours
+from esb.config.policies.opening_hours import HolidayOptions, OpeningHours, parse_hours
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.holidays import CLOSED_DAYS_HINT, MISSING_FILE_HINT, read_closed_days
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
 from esb.config.toml.structs import convert
@@ -45,18 +46,10 @@ def _read_dates(context: ParseContext, name: str, place: Place) -> frozenset[dat
     """Reads a file with closed days: dates, lists and ranges, each line with an optional remark."""
     path = context.base_folder / LOOKUPS_FOLDER / Path(name).name
     if Path(name).name != name or not path.is_file():
-        hint = f"create it in {LOOKUPS_FOLDER}/ with one date per line, for example 2026-12-25"
-        context.report_invalid(place, f"file not found: {LOOKUPS_FOLDER}/{name}", hint)
+        context.report_invalid(place, f"file not found: {LOOKUPS_FOLDER}/{name}", MISSING_FILE_HINT)
         return frozenset()
-    days: set[date] = set()
     content = context.diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}", path.read_bytes())
-    for number, line in enumerate(content.decode("utf-8", "replace").removeprefix("\ufeff").splitlines(), 1):
-        try:
-            days |= parse_closed_days(line)
-        except ValueError:
-            context.report_invalid(
-                place,
-                f'{LOOKUPS_FOLDER}/{name}:{number} "{line[:40]}" is not a date',
-                "write 2026-12-25 Christmas, or 2026-12-24..2026-12-31 for several days",
-            )
-    return frozenset(days)
+    days, faults = read_closed_days(name, content)
+    for message in faults:
+        context.report_invalid(place, message, CLOSED_DAYS_HINT)
+    return days

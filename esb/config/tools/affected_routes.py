@@ -91,7 +91,7 @@ def list_connections(config: Config, routes: Iterable[str]) -> set[tuple[str, st
 def _shared_settings(config: Config) -> Any:
     """The settings that can influence every route, such as the variables that expressions use."""
     bus = config.bus
-    values = config.var, config.namespaces, config.lookups, config.decisions
+    values = config.var, config.namespaces, config.lookups, config.decisions, config.holiday_files
     return *values, config.defaults, bus.name, bus.time_zone, bus.budget, config.stopped_routes, config.absent_targets
 
 

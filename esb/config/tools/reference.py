@@ -42,6 +42,7 @@ _UNITS: Final = {
     units.NameTemplate: "file name with `{CEL}`",
     units.Secret: "`secret:NAME`",
     units.Encoding: "encoding",
+    units.DateFormat: "date format",
     str: "text",
     int: "whole number",
     float: "number",

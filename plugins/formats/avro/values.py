@@ -72,6 +72,8 @@ class ValueConverter:
             return self._converters[kind](value, schema, place)
         if kind == "string" and isinstance(schema, dict) and schema.get("logicalType") == "uuid":
             _to_uuid(value, place)
+        if kind == "string" and type(value) is date:
+            return value.isoformat()
         wanted = {"null": type(None), "boolean": bool, "string": str}[kind]
         return value if isinstance(value, wanted) else _refuse(f"a {kind}", value, place)
 
@@ -133,6 +135,8 @@ class ValueConverter:
         if logical == "date" and isinstance(value, datetime) and value.tzinfo is not None:
             with suppress(OverflowError):  # the first and the last day keep their own zone
                 value = value.astimezone(self._zone)
+        if "timestamp" in logical and type(value) is date:
+            value = datetime.combine(value, time(), None if logical.startswith("local") else self._zone)
         if logical and isinstance(value, (str, date)):
             value = _to_ticks(value, logical, place)
         bits = 31 if type_name(schema) == "int" else 63

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from datetime import date
 from decimal import Decimal
 from functools import reduce
 from typing import Any, Final, NoReturn
@@ -221,6 +222,8 @@ class RecordFormat:
             self._write_value(item, value, record, f"{place}[{index}]", groups)
 
     def _write_value(self, item: Item, value: Any, record: bytearray, place: str, groups: _Groups) -> None:
+        if type(value) is date:
+            value = _spell_day(value, item)
         if item.kind == "group":
             self._write_group(item, value, record, place, groups)
         elif item.kind == "text":
@@ -274,6 +277,14 @@ def _find_value(tree: Any, name: str) -> Any:
     if name in tree:
         return tree[name]
     return next((found for value in tree.values() if (found := _find_value(value, name)) is not None), None)
+
+
+def _spell_day(day: date, item: Item) -> str | int:
+    """`2026-12-24` in a text that has room for it, else `20261224`."""
+    digits = day.isoformat().replace("-", "")
+    if item.kind != "text":
+        return int(digits)
+    return day.isoformat() if item.size >= len(day.isoformat()) else digits
 
 
 def _refuse(message: str, place: str, code: str = "M389") -> NoReturn:

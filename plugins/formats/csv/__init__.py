@@ -23,6 +23,7 @@ from esb import (
     Component,
     Context,
     CsvDialect,
+    DateFormat,
     Decoded,
     DecodeError,
     Encoding,
@@ -98,8 +99,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     true: str = "true"
     """`true` and `false` are the words for these values, also for reading columns of the type bool."""
     false: str = "false"
-    dates: str | None = None
-    """Writing: the strftime format of dates."""
+    dates: DateFormat | None = None
+    """Writing: the format of days and times, as in `formatDate`."""
     formula: Literal["text", "keep", "quote", "refuse"] = "text"
     """Reading: a cell `="00123"` is the text `00123`, except with "keep". Writing: the handling of texts that a
     spreadsheet would run as a formula; "text" and "keep" write them unchanged."""

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from datetime import date, datetime, timedelta, tzinfo
+from datetime import UTC, date, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb import CsvDialect, EncodeError, rows_of, spell_moment, spell_number
+from esb import CsvDialect, DateFormat, EncodeError, rows_of, spell_moment, spell_number
 
 HEADER_PLACE: Final = "the header"
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "＠")
@@ -33,7 +32,7 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
     null: str | None = None
     true: str = "true"
     false: str = "false"
-    dates: str | None = None
+    dates: DateFormat | None = None
     zone: tzinfo | None = None
     formula: Literal["keep", "quote", "refuse"] = "keep"
     comment: str = ""
@@ -177,7 +176,7 @@ class Writer:
             except ValueError as error:
                 raise EncodeError(str(error), code="M226", place=place) from None
         if isinstance(value, date) and self._options.dates is not None:
-            return _format_date(value, self._options.dates, self._options.zone)
+            return self._options.dates.write(value, self._options.zone or getattr(value, "tzinfo", None) or UTC)
         if isinstance(value, (date, timedelta)):
             return spell_moment(value)
         if isinstance(value, (Mapping, list, tuple)):
@@ -212,14 +211,6 @@ class Writer:
             )
             message = f'U+{ord(letter):04X} is not in {encoding}; write unmappable = "replace" to give it up'
             raise EncodeError(message, code="M225", place=place) from None
-
-
-def _format_date(value: date, form: str, zone: tzinfo | None) -> str:
-    """Systems use the years 1 and 9999 for "no date". C writes the first as `1`, and a zone can be beyond both."""
-    if isinstance(value, datetime) and value.tzinfo is not None and zone is not None:
-        with suppress(OverflowError):
-            value = value.astimezone(zone)
-    return value.strftime("%%".join(part.replace("%Y", f"{value.year:04}") for part in form.split("%%")))
 
 
 def _columns_of_first_row(rows: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:

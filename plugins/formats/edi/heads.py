@@ -39,6 +39,8 @@ def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
             return spell_number(exact).replace(".", decimal_mark)
         except ValueError as error:
             raise EncodeError(f"{place}: {error}", code="M226", place=place) from None
+    if type(value) is date:
+        return value.isoformat().replace("-", "")
     hint = '; use formatDate(t, "%Y%m%d")' if isinstance(value, (date, timedelta)) else ""
     raise EncodeError(f"{place} must be a text or a number{hint}", place=place)
 
@@ -134,6 +136,8 @@ def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year
     moment = given.get("date")
     if isinstance(moment, datetime):
         given = {**given, "date": f"{moment:%Y%m%d}"[0 if long_year else 2 :], "time": f"{moment:%H%M}"}
+    elif isinstance(moment, date):
+        given = {**given, "date": f"{moment:%Y%m%d}"[0 if long_year else 2 :]}
     spelled = {name: spell_value(value, f"{place}.{name}") for name, value in given.items()}
     return dict.fromkeys(level.positions, "") | spelled
 

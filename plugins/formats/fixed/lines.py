@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from datetime import date
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
@@ -93,6 +94,9 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
     value = row[field.name]
     if value is None:
         return " " * field.width
+    if type(value) is date and (field.type == "int" or (field.type == "text" and field.width < len("2026-12-24"))):
+        digits = value.isoformat().replace("-", "")
+        value = int(digits) if field.type == "int" else digits
     text = _format_text(value, place) if field.type == "text" else _format_digits(value, field, place)
     if form.counts_bytes:
         text = _encode_field(text, form, place)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 from esb_plugins.formats.protobuf.options import Options
 from esb_plugins.formats.protobuf.reader import read_message
@@ -24,6 +25,7 @@ class ProtobufCodec:
 
     def __init__(self, options: Options, context: Context) -> None:
         self._options = options
+        self._zone = ZoneInfo(context.time_zone)
         try:
             schema = options.read_schema(context, "PROTOBUF")
             file = None if schema is None else compile_proto(schema)
@@ -56,7 +58,7 @@ class ProtobufCodec:
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         if self._type is None:
             raise EncodeError("Protobuf is written by a schema (option schema)", code="M390", place="body")
-        record = write_message(self._type, tree)
+        record = write_message(self._type, tree, self._zone)
         return record if self._framing is None else self._framing.write_head() + self._indexes + record
 
     def keeps(self, codec: object) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from datetime import date, timedelta
+from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
@@ -26,10 +26,10 @@ _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _WHOLE_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
 
 
-def write_message(message_type: Any, tree: Any) -> bytes:
-    """The same tree gives the same bytes. Raises EncodeError with the field path."""
+def write_message(message_type: Any, tree: Any, zone: tzinfo) -> bytes:
+    """The same tree gives the same bytes. A day begins in `zone`. Raises EncodeError with the field path."""
     message = message_factory.GetMessageClass(message_type)()
-    _fill(message, tree, "body", MAX_DEPTH)
+    _fill(message, tree, "body", MAX_DEPTH, zone)
     if not message.IsInitialized():
         place = f"body.{message.FindInitializationErrors()[0]}"
         raise EncodeError("the field is missing, and the schema requires it", code="M228", place=place)
@@ -37,25 +37,27 @@ def write_message(message_type: Any, tree: Any) -> bytes:
     return record
 
 
-def _fill(message: Any, value: Any, place: str, depth: int) -> None:
+def _fill(message: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
     if depth <= 0:
         raise EncodeError(f"over {MAX_DEPTH} levels of messages", place=place)
     message.SetInParent()
     message_type = message.DESCRIPTOR
     name = message_type.full_name
     if name in (scalars.TIMESTAMP, scalars.DURATION):
-        _fill_time(message, value, place)
+        _fill_time(message, datetime.combine(value, time(), zone) if type(value) is date else value, place)
     elif name == scalars.VALUE:
-        _fill_any_value(message, value, place, depth)
+        _fill_any_value(message, value, place, depth, zone)
     elif name in scalars.WRAPPERS or name in (scalars.STRUCT, scalars.LIST):
-        _set(message, message_type.fields[0], value, place, depth)
+        _set(message, message_type.fields[0], value, place, depth, zone)
+    elif type(value) is date and set(message_type.fields_by_name) == {"year", "month", "day"}:  # google.type.Date
+        _fill_fields(message, {"year": value.year, "month": value.month, "day": value.day}, place, depth, zone)
     elif isinstance(value, Mapping):
-        _fill_fields(message, value, place, depth)
+        _fill_fields(message, value, place, depth, zone)
     else:
         _refuse(f"the message {name}", value, place)
 
 
-def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int) -> None:
+def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, zone: tzinfo) -> None:
     fields = message.DESCRIPTOR.fields_by_name
     for key, value in tree.items():
         field = fields.get(key) if isinstance(key, str) and key.isidentifier() else None
@@ -72,13 +74,13 @@ def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int) 
         if field.containing_oneof is not None and (other := message.WhichOneof(field.containing_oneof.name)):
             text = f"only one field of {field.containing_oneof.name} may have a value, and {other} has one"
             raise EncodeError(text, code="M389", place=here)
-        _set(message, field, value, here, depth)
+        _set(message, field, value, here, depth, zone)
 
 
-def _set(message: Any, field: Any, value: Any, place: str, depth: int) -> None:
+def _set(message: Any, field: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
     inner = field.message_type
     if inner is not None and inner.GetOptions().map_entry:
-        _fill_map(getattr(message, field.name), inner, value, place, depth - 1)
+        _fill_map(getattr(message, field.name), inner, value, place, depth - 1, zone)
     elif field.is_repeated:
         if not isinstance(value, (list, tuple)):
             _refuse("a list", value, place)
@@ -87,14 +89,14 @@ def _set(message: Any, field: Any, value: Any, place: str, depth: int) -> None:
             if inner is None:
                 items.append(_to_scalar(field, item, f"{place}[{index}]"))
             else:
-                _fill(items.add(), item, f"{place}[{index}]", depth - 1)
+                _fill(items.add(), item, f"{place}[{index}]", depth - 1, zone)
     elif inner is None:
         setattr(message, field.name, _to_scalar(field, value, place))
     else:
-        _fill(getattr(message, field.name), value, place, depth - 1)
+        _fill(getattr(message, field.name), value, place, depth - 1, zone)
 
 
-def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int) -> None:
+def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int, zone: tzinfo) -> None:
     if not isinstance(tree, Mapping):
         _refuse("a map", tree, place)
     key_field, value_field = entry_type.fields_by_name["key"], entry_type.fields_by_name["value"]
@@ -108,7 +110,7 @@ def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int) 
         if value_field.message_type is None:
             entries[key] = _to_scalar(value_field, value, here)
         else:
-            _fill(entries[key], value, here, depth - 1)
+            _fill(entries[key], value, here, depth - 1, zone)
 
 
 def _fill_time(message: Any, value: Any, place: str) -> None:
@@ -119,13 +121,13 @@ def _fill_time(message: Any, value: Any, place: str) -> None:
         _refuse("a moment with its offset" if is_moment else 'a duration such as "1.5s"', value, place)
 
 
-def _fill_any_value(message: Any, value: Any, place: str, depth: int) -> None:
+def _fill_any_value(message: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
     if value is None:
         message.null_value = 0
         return
     kinds = ((bool, "bool"), ((int, float, Decimal), "number"), (Mapping, "struct"), ((list, tuple), "list"))
     kind = next((name for types, name in kinds if isinstance(value, types)), "string")
-    _set(message, message.DESCRIPTOR.fields_by_name[f"{kind}_value"], value, place, depth)
+    _set(message, message.DESCRIPTOR.fields_by_name[f"{kind}_value"], value, place, depth, zone)
 
 
 def _to_scalar(field: Any, value: Any, place: str) -> Any:

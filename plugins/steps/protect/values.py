@@ -10,7 +10,7 @@ import hmac
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
@@ -70,7 +70,9 @@ def _cipher(key: Key, kind: str) -> AESSIV:
 
 
 def _typed(value: Any) -> bytes:
-    """Raises MessageError."""
+    """A day is taken as its text, so that it has the token and the hash of that text. Raises MessageError."""
+    if type(value) is date:
+        value = value.isoformat()
     mark = next((_TYPES[kind] for kind in type(value).__mro__ if kind in _TYPES), None)
     if mark is None:
         raise MessageError(f"is a {type(value).__name__}; make a text of it with string(...)", code="M682")

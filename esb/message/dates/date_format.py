@@ -1,0 +1,88 @@
+"""The parts of a date format."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, tzinfo
+from functools import lru_cache
+from typing import Final
+
+from msgspec import Struct
+
+YEARS: Final = frozenset("YyG")
+HOURS: Final = frozenset("HIkl")
+DAYS: Final = frozenset("dej")
+_FRACTION_DIGITS: Final = {"f": 6, "L": 3, "N": 9}
+FRACTIONS: Final = frozenset(_FRACTION_DIGITS)
+_TIMES: Final = HOURS | FRACTIONS | {"M", "S", "s"}
+_PART: Final = re.compile(r"%([-_0^#]*)([0-9]*)[EO]?(:z|.?)|[^%]+", re.DOTALL)
+_SHORTHANDS: Final = {
+    "%F": "%Y-%m-%d", "%T": "%H:%M:%S", "%R": "%H:%M", "%r": "%I:%M:%S %p", "%D": "%m/%d/%y", "%x": "%m/%d/%y",
+    "%X": "%H:%M:%S", "%c": "%a %b %e %H:%M:%S %Y", "%n": "\n", "%t": "\t",
+}  # fmt: skip
+_NAMED_UTC: Final = re.compile(r"(?<![A-Za-z])(?:UTC|GMT)(?![A-Za-z]|[+-]\d)")
+_OFFSET_AFTER_TIME: Final = re.compile(r"(?::00)*(?:[.,]0+)? ?(?:UTC|GMT)?(Z(?![A-Za-z])|\+0000|[+-][01]\d:[0-5]\d)")
+
+
+class Part(Struct, frozen=True):
+    """A directive such as `%-d` as it is written, with its `letter`, or a literal text without one."""
+
+    text: str
+    letter: str = ""
+    flags: str = ""
+    width: str = ""
+
+
+class ParsedFormat(Struct, frozen=True, cache_hash=True):
+    """`letters` are those of its directives. `zone` is the one that its literal text names, as in `%H:%MZ`."""
+
+    text: str
+    parts: tuple[Part, ...]
+    letters: frozenset[str]
+    zone: tzinfo | None
+
+    @property
+    def has_time(self) -> bool:
+        """Whether it has more than a day."""
+        return not self.letters.isdisjoint(_TIMES)
+
+
+@lru_cache(1000)
+def parse_format(text: str) -> ParsedFormat:
+    """Splits any text. A directive that does not exist is a part too: `faults` reports it."""
+    parts = _split(text)
+    letters = frozenset(part.letter for part in parts if part.letter)
+    has_own_zone = not letters.isdisjoint(("z", ":z", "Z", "s")) or letters.isdisjoint(HOURS)
+    return ParsedFormat(text, parts, letters, None if has_own_zone else _literal_zone(parts))
+
+
+def _split(text: str) -> tuple[Part, ...]:
+    parts: list[Part] = []
+    for found in _PART.finditer(text):
+        if found[0] in _SHORTHANDS:
+            parts += _split(_SHORTHANDS[found[0]])
+        elif found[0] == "%%":
+            parts.append(Part("%"))
+        elif found[3] is None:
+            parts.append(Part(found[0]))
+        else:
+            parts.append(Part(found[0], found[3] or "?", found[1], found[2]))
+    return tuple(parts)
+
+
+def _literal_zone(parts: tuple[Part, ...]) -> tzinfo | None:
+    literals = [(before, part.text) for before, part in zip((Part(""), *parts), parts, strict=False) if not part.letter]
+    for before, text in literals:
+        if before.letter in _TIMES and (found := _OFFSET_AFTER_TIME.match(text)):
+            return read_offset(found[1])
+    return UTC if any(_NAMED_UTC.search(text) for _, text in literals) else None
+
+
+def fraction_digits(part: Part) -> int:
+    """The digits of a directive for the fraction of a second."""
+    return int(part.width[:2] or _FRACTION_DIGITS[part.letter])
+
+
+def read_offset(text: str) -> tzinfo:
+    """The zone of `Z`, `+02`, `+0200` or `+02:00`. Raises ValueError."""
+    return datetime.fromisoformat(f"2000-01-01T00:00{text}").tzinfo or UTC

@@ -1,0 +1,123 @@
+"""Finds what a date format cannot mean, and the format that was probably meant."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from esb.message.dates.date_format import DAYS, FRACTIONS, HOURS, YEARS, ParsedFormat, Part, parse_format
+from esb.message.dates.reading import READABLE, meaning_of
+
+MAX_FORMAT_CHARACTERS: Final = 500
+_WRITABLE: Final = READABLE | {"C", "g"}
+_MONTHS: Final = frozenset("mbBh")
+_OTHER_PRODUCTS: Final = {
+    "yyyy": "%Y", "YYYY": "%Y", "uuuu": "%Y", "yy": "%y", "YY": "%y", "MMMM": "%B", "MMM": "%b", "MON": "%b",
+    "MM": "%m", "M": "%-m", "dddd": "%A", "ddd": "%a", "dd": "%d", "DD": "%d", "d": "%-d", "D": "%-d", "EEEE": "%A",
+    "EEE": "%a", "HH24": "%H", "HH": "%H", "H": "%-H", "hh": "%I", "h": "%-I", "mm": "%M", "MI": "%M", "ss": "%S",
+    "SSSSSS": "%f", "SSS": "%3f", "fff": "%3f", "SS": "%S", "a": "%p", "tt": "%p", "XXX": "%:z", "Z": "%z", "z": "%Z",
+    "JJJJ": "%Y", "TT": "%d",
+}  # fmt: skip
+"""The patterns of Java, .NET, SQL and spreadsheets. A longer one comes before its beginning."""
+_PATTERN_LETTERS: Final = re.compile("'([^']*)'|" + "|".join(_OTHER_PRODUCTS))
+_PATTERN_WORD: Final = re.compile(r"(?<![A-Za-z])(?:yyyy|YYYY|MM|dd|DD|HH|mm|ss|SSS)(?![A-Za-z])")
+_NEAREST: Final = {"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"}
+
+
+class Fault(NamedTuple):
+    """What is wrong with a format, and what would be right."""
+
+    message: str
+    hint: str
+
+
+@lru_cache(1000)
+def find_fault(text: str, *, is_read: bool) -> Fault | None:
+    """The first fault of a format for reading or for writing; None for a sound one."""
+    if len(text) > MAX_FORMAT_CHARACTERS:
+        return Fault(f"a date format has at most {MAX_FORMAT_CHARACTERS} characters", "")
+    form = parse_format(text)
+    if not form.letters and "%%" not in text:
+        return Fault(f'the date format "{text:.60}" has no directive with %', f'write "{_translate(text)}"')
+    reasons, meant = [], text
+    while len(reasons) < 5 and (found := next(_mistakes(parse_format(meant), is_read), None)) is not None:
+        reasons.append(found[0])
+        meant = found[1]
+    if reasons:
+        return Fault(f'in the date format "{text:.60}", {reasons[0]}', f'write "{meant}"')
+    return _reading_fault(form) if is_read else None
+
+
+def _translate(text: str) -> str:
+    """The format for a pattern of another product, or else an example."""
+    if not re.search("yy|YY|MM|dd|DD|HH|hh|mm|JJ", text):
+        return "%d.%m.%Y"
+    meant = _PATTERN_LETTERS.sub(lambda found: _OTHER_PRODUCTS.get(found[0], found[1]), text)
+    while (found := next(_misplaced(parse_format(meant)), None)) is not None and found[1] != meant:
+        meant = found[1]
+    return meant if "%p" in meant else meant.replace("%I", "%H")
+
+
+def _with(form: ParsedFormat, wrong: Part, right: str) -> str:
+    """The format with another text for one part."""
+    return "".join(right if part is wrong else "%%" if part == Part("%") else part.text for part in form.parts)
+
+
+def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
+    """Each mistake, with the format that does not have it."""
+    letters = form.letters
+    for part in form.parts:
+        if not part.letter:
+            word = _PATTERN_WORD.search(part.text)
+            if word and (right := _OTHER_PRODUCTS[word[0]])[-1] not in letters:
+                yield f"{word[0]} stands for these letters", _with(form, part, part.text.replace(word[0], right, 1))
+        elif not _exists(part, is_read):
+            reason = "cannot be read" if _exists(part, False) else "is no directive"
+            yield f"{part.text:.20} {reason}", _with(form, part, _NEAREST.get(part.text, ""))
+        elif part.letter in ("I", "l") and letters.isdisjoint("pP"):
+            yield f"{part.text} is the hour from 1 to 12, and needs %p", _with(form, part, "%H")
+        elif part.letter in ("G", "g") and "V" not in letters:
+            yield f"{part.text} is the year of the week, and differs at New Year", _with(form, part, "%Y")
+        elif part.letter in ("Y", "y") and "V" in letters and letters.isdisjoint({"G", "g", *_MONTHS, *DAYS}):
+            yield "the week %V belongs to the year %G, which differs at New Year", _with(form, part, "%G")
+    yield from _misplaced(form)
+    if "%D" in form.text.replace("%%", "") and sum(part.letter == "m" for part in form.parts) > 1:
+        yield "%D is a whole date", form.text.replace("%D", "%d")
+
+
+def _exists(part: Part, is_read: bool) -> bool:
+    widths = "123456789" if part.letter in FRACTIONS else part.width if len(part.width) <= 2 and not is_read else ""
+    is_first_year = part.letter == "y" and len(part.width) == 4
+    return part.letter in (READABLE if is_read else _WRITABLE) and (part.width in widths or is_first_year)
+
+
+def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
+    """The directives that differ from the meant ones in their case."""
+    directives = [Part(""), *(part for part in form.parts if part.letter), Part("")]
+    months = sum(part.letter in _MONTHS for part in directives)
+    for before, part, after in zip(directives, directives[1:], directives[2:], strict=False):
+        is_in_date = not {before.letter, after.letter}.isdisjoint(YEARS | DAYS)
+        is_in_time = before.letter in HOURS or after.letter == "S"
+        if part.letter == "M" and is_in_date and not is_in_time:
+            yield "%M is the minute, and %m the month", _with(form, part, "%m")
+        elif part.letter == "m" and is_in_time and (months > 1 or after.letter not in YEARS | DAYS):
+            yield "%m is the month, and %M the minute", _with(form, part, "%M")
+        elif part.letter == "h" and after.letter in ("M", "m"):
+            yield "%h is the name of the month, and %H the hour", _with(form, part, "%H")
+        elif part.letter == "s" and before.letter == "M" and "S" not in form.letters:
+            yield "%s are the seconds since 1970, and %S the second", _with(form, part, "%S")
+
+
+def _reading_fault(form: ParsedFormat) -> Fault | None:
+    shown, seen = f'the date format "{form.text:.60}"', set[str]()
+    for part in (part for part in form.parts if part.letter):
+        meaning = "Y" if part.letter == "y" else meaning_of(part)
+        if meaning in seen:
+            return Fault(f"{shown} reads {part.text} twice", f'write "{_with(form, part, "").strip()}"')
+        seen.add(meaning)
+    if not form.letters.isdisjoint(DAYS) and form.letters.isdisjoint(YEARS):
+        hint = f'put one before the text: date(formatDate(now, "%Y ") + text, "%Y {form.text}")'
+        return Fault(f"{shown} has a day without a year, which would be 1900", hint)
+    return None

@@ -1,0 +1,185 @@
+"""A day is a value, and the parts of a time are those of the bus's zone. Format 1 keeps its results."""
+
+from __future__ import annotations
+
+from datetime import date
+from decimal import Decimal
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+from support.days import environment_in, findings, result, scope_of
+
+from esb.errors import ExpressionError
+from esb.message.scalar_format import spell_moment
+from esb.routing.stored_variables import decode_variables, encode_variables
+
+DAY = 'date(body, "%d.%m.%Y")'
+SPELLINGS = ["2026-01-31", " 2026-01-31\n", "2026-01-31+01:00", "2026-01-31T00:00:00", "2026-01-30T23:00:00Z",
+             "2026-01-31 12:00:00.5", "20260131", 20260131, Decimal("20260131.0"), date(2026, 1, 31),
+             {"@format": "102", "#text": "20260131"}]  # fmt: skip
+OF_A_DAY = {
+    "plainDate(body, 'Europe/Berlin')": "2026-01-31",
+    "addDays(body, 1)": "2026-02-01",
+    "body.addMonths(1)": "2026-02-28",
+    "addMonths(body, -23)": "2024-02-29",
+    "addWorkdays(body, 1)": "2026-02-02",
+    "addWorkdays(body, -6)": "2026-01-23",
+    "addWorkdays(body, 0)": "2026-01-31",
+    "startOfMonth(body)": "2026-01-01",
+    "endOfMonth(addDays(body, 1))": "2026-02-28",
+    "daysBetween(body, '2026-04-01')": "60",
+    "daysBetween('2026-04-01', body)": "-60",
+    "formatDate(body, '%d.%m.%Y')": "31.01.2026",
+    "body.getDate()": "31",
+    "body.getDayOfWeek()": "6",
+    "plainDate(fromMillis(toMillis(body)))": "2026-01-31",
+}
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("text", OF_A_DAY)
+def test_a_function_of_days_takes_each_spelling_of_a_day(text: str, version: int) -> None:
+    program = environment_in(version).compile(f"string({text})")
+    assert {program.evaluate(scope_of(spelling)) for spelling in SPELLINGS} == {OF_A_DAY[text]}
+
+
+def test_every_function_that_takes_a_day_is_tried_with_its_spellings() -> None:
+    names = {
+        name for name, found in environment_in(2).functions.items() if "".join(found.argument_types).startswith("day")
+    }
+    assert {name for name in names if not any(f"{name}(" in text for text in OF_A_DAY)} == set()
+
+
+@pytest.mark.parametrize("count", [14, "14", " 14 ", "14.0", 14.0, Decimal("14.00"), "1.4e1"])
+def test_a_count_of_days_has_any_spelling(count: Any) -> None:
+    assert result("addDays('2026-10-20', body)", count) == date(2026, 11, 3)
+    assert result("addDays('2026-10-20', body)", count, version=1) == "2026-11-03"
+
+
+@pytest.mark.parametrize(
+    ("text", "written"),
+    [
+        (DAY, "2026-10-20"),
+        ("today", "2026-10-21"),
+        (f'{DAY} + duration("336h")', "2026-11-03"),
+        (f'{DAY} + duration("P2W")', "2026-11-03"),
+        (f'{DAY} + duration("PT1,5H")', "2026-10-20T01:30:00+02:00"),
+        ('date("20.10.2026", "%d.%m.%Y") + duration("2h")', "2026-10-20T02:00:00+02:00"),
+        (f'(date("03.11.2026", "%d.%m.%Y") - {DAY}).getHours()', "336"),
+        (f"now - {DAY}", "88200s"),
+        (f"timestamp({DAY})", "2026-10-20T00:00:00+02:00"),
+        (f'timestamp({DAY}, "UTC")', "2026-10-20T02:00:00+02:00"),
+        (f"int({DAY}) == int(timestamp({DAY}))", "true"),
+        (f'{DAY}.getDate("America/Chicago")', "20"),
+        ("[now.getDate(), now.getDate('UTC')].join(' ')", "21 20"),
+        ("message.accepted", "2026-10-21T00:30:00+02:00"),
+        ('now + duration("336h")', "2026-11-03T23:30:00+01:00"),
+        ('now + duration("P14DT1H")', "2026-11-04T01:30:00+01:00"),
+        ('now - -duration("P7D") + (duration("P6D") + duration("P1D"))', "2026-11-04T00:30:00+01:00"),
+        ("addMonths(now, 1)", "2026-11-21T00:30:00+01:00"),
+        ("addDays(timestamp('2026-03-28T02:30:00'), 1)", "2026-03-29T03:30:00+02:00"),
+        ('plainDate("2026-02-28T23:00:00Z")', "2026-03-01"),
+        ('plainDate("2026-02-28T23:00:00Z", "UTC")', "2026-02-28"),
+        ('plainDate("9999-12-31T23:59:59Z")', "9999-12-31"),
+        ("timestamp(20260301)", "2026-03-01T00:00:00+01:00"),
+        ('timestamp("1772323200")', "2026-03-01T01:00:00+01:00"),
+        ('fromMillis("1772323200500")', "2026-03-01T01:00:00.5+01:00"),
+        ('date("1.1.55", "%d.%m.%y")', "1955-01-01"),
+    ],
+)
+def test_format_2_calculates_with_the_calendar_of_the_bus(text: str, written: str) -> None:
+    assert result(f"string({text})", "20.10.2026") == written
+
+
+@pytest.mark.parametrize("text", ["addDays(now, 14)", 'now + duration("P14D")'])
+def test_days_of_the_calendar_keep_the_time_of_day_in_format_1_too(text: str) -> None:
+    assert result(f"formatDate({text}, '%d.%m. %H:%M')", version=1) == "04.11. 00:30"
+
+
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "America/St_Johns", "UTC"])
+@pytest.mark.parametrize("text", ["now", "timestamp('2026-06-10T12:00:00.50+09:00')", "fromMillis(1)", "today"])
+def test_a_time_has_one_text_whichever_way_it_is_written(text: str, zone: str) -> None:
+    where = ZoneInfo(zone)
+    ways = [f"string({text})", f"'%s'.format([{text}])", f"[{text}].join('')"]
+    filled = environment_in(2, where).compile_template(f"{{{text}}}.").fill(scope_of(None, where))
+    texts = {filled[:-1], spell_moment(result(text, zone=where)), *(result(way, zone=where) for way in ways)}
+    assert len(texts) == 1
+
+
+def test_stored_variables_keep_days_and_the_zone_of_times() -> None:
+    stored = decode_variables(encode_variables(result('{"day": today, "at": now, "span": duration("P14D")}')))
+    assert stored["day"] == date(2026, 10, 21)
+    assert result("string(body.at + body.span)", dict(stored)) == "2026-11-04T00:30:00+01:00"
+
+
+@pytest.mark.parametrize(
+    ("text", "body", "words"),
+    [
+        ("addDays(body, 1)", "20.10.2026", "reads others"),
+        ("addDays(today, body)", "1.5", "whole number"),
+        ("addDays(today, body)", 10**15, "out of range"),
+        ("addMonths(today, body)", 10**6, "out of range"),
+        ("addWorkdays(today, body)", 10**6, "steps"),
+        ("duration(body)", "P1M", "addMonths"),
+        ("duration(body)", "P1Y2D", "addMonths"),
+        ("duration(body)", "14d", "addDays"),
+        ("duration(body)", "PT", "not a duration"),
+        ("timestamp(body)", 1772323200000, "fromMillis"),
+        ("timestamp(body)", "2026-10-25T02:30:00", "occurs twice"),
+    ],
+)
+def test_a_refusal_says_what_would_be_right(text: str, body: Any, words: str) -> None:
+    with pytest.raises(ExpressionError, match=words):
+        result(text, body)
+
+
+@pytest.mark.parametrize(
+    ("text", "old"),
+    [
+        (f"{DAY}.getFullYear()", 2026),
+        (f"string({DAY})", "2026-12-31T23:00:00Z"),
+        ('"%s".format([now])', "2026-10-20T22:30:00Z"),
+        (f'formatDate({DAY} - duration("2400h"), "%d.%m. %H")', "23.09. 01"),
+        (f'formatDate({DAY} + duration(string(2 * 24) + "h"), "%d")', "03"),
+        (f'({DAY} - date("01.10.2026", "%d.%m.%Y")).getHours()', 92 * 24 + 1),
+        ("int(timestamp(20260301))", 20260301),
+    ],
+)
+def test_format_1_keeps_its_result_and_warns_at_the_line(text: str, old: Any) -> None:
+    assert result(text, "01.01.2027", version=1) == old
+    assert [found.code for found in findings(text, 1)] == ["W451"]
+    assert findings(text, 2) == ()
+
+
+@pytest.mark.parametrize(
+    ("text", "zone"),
+    [
+        ("now.getHours()", "UTC"),
+        ("string(now)", "Etc/UTC"),
+        (f'formatDate({DAY} + duration("24h"), "%F")', "Asia/Tokyo"),
+        ('now.getHours("UTC")', "Europe/Berlin"),
+        (f'formatDate(addDays({DAY}, 1) + duration("P1D"), "%F")', "Europe/Berlin"),
+        (f'now - duration("24h") < {DAY}', "Europe/Berlin"),
+    ],
+)
+def test_a_line_with_one_result_in_both_formats_has_no_warning(text: str, zone: str) -> None:
+    assert findings(text, 1, ZoneInfo(zone)) == ()
+
+
+@pytest.mark.parametrize(
+    ("text", "same", "other", "difference"),
+    [
+        ("plainDate(body)", "2026-02-28T22:00:00Z", "2026-02-28T23:00:00Z", "day_of_text"),
+        ('plainDate(body, "%d.%m.%y")', "1.1.49", "1.1.55", "two_digit_year"),
+        ("timestamp(body)", 1772323200, 20260301, "day_as_number"),
+        ("dyn(timestamp(body)).getDate()", "2026-02-28T22:00:00Z", "2026-02-28T23:00:00Z", "time_in_zone"),
+        ("formatDate(now, body)", "%Y", "yyyy", "date_format"),
+    ],
+)
+def test_format_1_notes_the_message_that_shows_a_difference(text: str, same: Any, other: Any, difference: str) -> None:
+    environment = environment_in(1)
+    environment.compile(text).evaluate(scope_of(same))
+    assert not environment.format.noted
+    environment.compile(text).evaluate(scope_of(other))
+    assert list(environment.format.noted) == [(difference, text)]
