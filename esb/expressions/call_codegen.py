@@ -15,7 +15,7 @@ from esb.expressions.list_functions import reverse
 from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.syntax_tree import Call, Constant, is_new
 from esb.expressions.value_codegen import or_none, rule_of
-from esb.expressions.value_lists import BY_VALUE
+from esb.expressions.value_lists import BY_VALUE, choose_function
 from esb.message.tree_rules import TREE_RULES
 
 
@@ -67,7 +67,7 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
         return function.call_at_place(node.rules.text[node.start : node.end][:200])
     if node.rules is None or call not in BY_VALUE:
         return call
-    return rule_of(node).choose("lists", call, BY_VALUE[call])
+    return choose_function(rule_of(node), call)
 
 
 def _with_list_of_one(call: Any, use: ListUse, scope: Any, meter: Any, value: Any, *others: Any) -> Any:

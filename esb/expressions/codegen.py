@@ -75,6 +75,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "Meter": operators.Meter,
     "ExpressionError": ExpressionError,
     "NoValue": NoValue,
+    "ALWAYS_FILLED": frozenset((int, Decimal, bool)),
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
     "operand_text": operand_text,

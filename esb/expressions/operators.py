@@ -129,7 +129,7 @@ _DECIMAL_FUNCTIONS: Final[Mapping[str, Callable[[Decimal, Decimal], Decimal]]] =
 }
 
 
-def _calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
+def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
     one, other = exact_decimals(left, right, operator)
     if operator in "/%" and not other:
         raise ExpressionError(f"{operator} by zero", code="M257")
@@ -150,7 +150,7 @@ def add(left: Any, right: Any) -> Any:
         if kind is Uint:
             return checked_uint(int(left) + int(right))
     if kind is Decimal or other is Decimal:
-        return _calculate_decimal(left, right, "+")
+        return calculate_decimal(left, right, "+")
     if isinstance(left, float) and isinstance(right, float):
         return float(left) + float(right)
     if (time := calculate_times("+", left, right)) is not None:
@@ -176,7 +176,7 @@ def subtract(left: Any, right: Any) -> Any:
         if kind is Uint:
             return checked_uint(int(left) - int(right))
     if kind is Decimal or other is Decimal:
-        return _calculate_decimal(left, right, "-")
+        return calculate_decimal(left, right, "-")
     if isinstance(left, float) and isinstance(right, float):
         return float(left) - float(right)
     if (time := calculate_times("-", left, right)) is not None:
@@ -193,7 +193,7 @@ def multiply(left: Any, right: Any) -> Any:
         if kind is Uint:
             return checked_uint(int(left) * int(right))
     if kind is Decimal or other is Decimal:
-        return _calculate_decimal(left, right, "*")
+        return calculate_decimal(left, right, "*")
     if isinstance(left, float) and isinstance(right, float):
         return float(left) * float(right)
     raise TypeMismatch("*", left, right)
@@ -208,7 +208,7 @@ def divide(left: Any, right: Any) -> Any:
         size = abs(int(left)) // abs(int(right))
         return checked_int(size if (left < 0) == (right < 0) else -size) if kind is int else checked_uint(size)
     if kind is Decimal or other is Decimal:
-        return _calculate_decimal(left, right, "/")
+        return calculate_decimal(left, right, "/")
     if isinstance(left, float) and isinstance(right, float):
         return _float_divide(float(left), float(right))
     raise TypeMismatch("/", left, right)
@@ -231,7 +231,7 @@ def modulo(left: Any, right: Any) -> Any:
         value = abs(int(left)) % abs(int(right))
         return kind(-value if left < 0 else value)
     if kind is Decimal or other is Decimal:
-        return _calculate_decimal(left, right, "%")
+        return calculate_decimal(left, right, "%")
     raise TypeMismatch("%", left, right)
 
 

@@ -35,11 +35,16 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
     repeated.refuse_several(compiler, select.operand, field, f"not {found}")
     if node.rules is not None:
         has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
-        is_filled = f"type({owner}) is dict and type(n := {owner}[{field}]) is str and n.strip()"
+        is_filled = f"type({owner}) is dict and {_is_filled(f'{owner}[{field}]')}"
         compiler.add_line(
             f"if {found} and not ({is_filled}): {found} = {compiler.constant(has_value)}({owner}, {field})", select
         )
     return found
+
+
+def _is_filled(value: str) -> str:
+    """The code of a quick test for a value, which spares the usual message the call of the rule."""
+    return f"(n.strip() if type(n := {value}) is str else type(n) in ALWAYS_FILLED or not has_no_value(n))"
 
 
 def _found_value(compiler: Compiler, node: Any) -> str:
@@ -80,7 +85,7 @@ def compile_default(compiler: Compiler, node: Macro) -> str:
     if node.rules is not None and node.operand.rules is not None:
         new = no_value.has_no_text if other.type in _SINGLE_TYPES else has_no_value
         lacks = rule_of(node).choose("default", _is_null, new if is_new(node) else _unless_same(new, other))
-    is_filled = f"type({result}) is str and {result}.strip()"
+    is_filled = f"{result}.strip() if type({result}) is str else type({result}) in ALWAYS_FILLED"
     with compiler.indented(f"if {result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result})):"):
         compiler.add_line(f"{result} = {compiler.value(other)}")
     return result
@@ -105,7 +110,7 @@ def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
     if node.rules is None or id(node) in compiler.exact_optionals:
         return optional
     chosen = rule_of(node).choose("optional", lambda found: found, no_value.only_with_value)
-    is_filled = f"type(n := {optional}.value) is str and n.strip()"
+    is_filled = f"{optional} is NONE or {_is_filled(f'{optional}.value')}"
     return compiler.assign(f"{optional} if {is_filled} else {compiler.constant(chosen)}({optional})", node)
 
 

@@ -24,6 +24,7 @@ Calculation = Callable[[Any, Any, Any], Any]
 CEL_FUNCTIONS: Final = {
     "+": operators.add, "-": operators.subtract, "*": operators.multiply, "/": operators.divide, "%": operators.modulo,
 }  # fmt: skip
+_EXACT: Final = (int, Decimal)
 _OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
 
 
@@ -40,6 +41,8 @@ def _calculation(operator: str) -> Calculation:
                 return result
             if operator != "%":
                 left = Decimal(left)
+        elif type(left) in _EXACT and type(right) in _EXACT:
+            return operators.calculate_decimal(left, right, operator)
         elif operator in "+-" and isinstance(left, (date, timedelta)):
             time = calculate_times(operator, left, right, zone_of_scope(scope))
             return general(left, right) if time is None else time

@@ -193,7 +193,9 @@ def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool
     if isinstance(left, Constant):
         left, one, right, other = right, other, left, one
     if not isinstance(right, Constant):
-        return f"type({one}) is type({other}) and (type({one}) is int or (type({one}) is str and {one} == {other}))"
+        differ = f"'A' <= {one}[:1] <= 'z' and 'A' <= {other}[:1] <= 'z' and {one}[0].lower() != {other}[0].lower()"
+        are_texts = f"type({one}) is str and ({one} == {other} or {differ})"
+        return f"type({one}) is type({other}) and (type({one}) is int or type({one}) is Decimal or {are_texts})"
     value = right.value
     if type(value) is int:
         return f"type({one}) is int or type({one}) is Decimal"

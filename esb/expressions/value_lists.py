@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
 from itertools import chain, repeat, zip_longest
 from typing import Any, Final
 
 from esb.errors import ExpressionError
 from esb.expressions import list_functions as lists
+from esb.expressions.format_rules import Rule
 from esb.expressions.no_value import NoValue, has_no_text
 from esb.expressions.operators import Meter
 from esb.expressions.spellings import mark_of_scope
@@ -99,6 +101,26 @@ def total(scope: Any, meter: Meter, value: Any) -> Any:
 def filled_items(scope: Any, meter: Meter, value: Any, function: str) -> list[Any]:
     """The items of a list that have a value."""
     return [item for item in lists.items_of(scope, meter, value, function) if not has_no_text(item)]
+
+
+def choose_function(rule: Rule, old: Callable[..., Any]) -> Callable[..., Any]:
+    """The function for the format. Lists of numbers or of words have one result in both, and take the shorter way."""
+    is_refused = old in (lists.total, collection_functions.average)  # format 1 refuses all that differs
+    chosen = old if is_refused and not rule.is_new else rule.choose("lists", old, BY_VALUE[old])
+    has_pairs = old in (lists.sort_by, collection_functions.min_by, collection_functions.max_by)
+
+    def call(scope: Any, meter: Meter, items: Any, *more: Any) -> Any:
+        is_plain = type(items) is list and _are_plain([key for key, _ in items] if has_pairs else items)
+        return (old if is_plain else chosen)(scope, meter, items, *more)
+
+    return old if chosen is old else call
+
+
+def _are_plain(values: list[Any]) -> bool:
+    types = set(map(type, values))
+    if types == {str}:
+        return all(text[:1].isalpha() and not text[-1].isspace() for text in values)
+    return bool(types) and types <= {int, Decimal}
 
 
 BY_VALUE: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {

@@ -23,7 +23,8 @@ def has_no_value(value: Any) -> bool:
     if type(value) is dict:
         if TEXT_KEY in value:
             return element_text(value) is not value and has_no_value(value[TEXT_KEY])
-        return all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
+        first = next(iter(value), "@xml")
+        return str(first)[:2] == "@x" and all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
     return value is None or (type(value) is list and not value)
 
 
