@@ -99,14 +99,14 @@ def to_decimal(value: Any) -> Decimal:
     if kind is str:
         return read_decimal(value)
     if kind is Decimal:
-        return Decimal(value)
+        return Decimal(value or value.copy_abs())
     if kind is int or kind is Uint:
         return Decimal(value)
     if isinstance(value, float):
         made = value.digits if isinstance(value, DoubleLiteral) else Decimal(repr(value))
         if not made.is_finite():
             raise ExpressionError(f"{value} is not a decimal number", code="M259")
-        return made
+        return made or made.copy_abs()
     raise TypeMismatch("decimal()", value)
 
 
@@ -118,19 +118,19 @@ def read_decimal(text: str) -> Decimal:
         raise UnreadableValue(text, "is not a number") from None
     if not made.is_finite() or "_" in text or not text.isascii() or len(text) > _MAX_DIGITS:
         raise UnreadableValue(text, "is not a number")
-    return made
+    return made or made.copy_abs()
 
 
 def write_decimal(value: Decimal) -> str:
     """Writes all digits, without an exponent. Raises ExpressionError for over 1000 digits."""
     if not -_MAX_DIGITS < value.adjusted() < _MAX_DIGITS:
         raise ExpressionError("the decimal has over 1000 digits", code="M255")
-    return f"{value:f}"
+    return f"{value:zf}"
 
 
 def write_double(value: float) -> str:
     """Writes the shortest digits that read as the same double, as JavaScript does."""
-    text = repr(float(value))
+    text = repr(float(value) or 0.0)
     if text in ("nan", "inf", "-inf"):
         return {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}[text]
     return text.removesuffix(".0")
@@ -201,7 +201,8 @@ def _rounding_function(rounding: str) -> Callable[..., Decimal]:
         if type(places) is not int or not 0 <= places <= 100:
             raise ExpressionError("places are a whole number from 0 to 100", code="M254")
         try:
-            return to_decimal(value).quantize(Decimal(1).scaleb(-places), rounding=rounding, context=_ROUNDING_CONTEXT)
+            made = to_decimal(value).quantize(Decimal(1).scaleb(-places), rounding=rounding, context=_ROUNDING_CONTEXT)
+            return made or made.copy_abs()
         except DecimalException:
             raise ExpressionError("the decimal has over 1000 digits", code="M255") from None
 

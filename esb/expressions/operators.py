@@ -134,7 +134,7 @@ def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
     if operator in "/%" and not other:
         raise ExpressionError(f"{operator} by zero", code="M257")
     try:
-        return _DECIMAL_FUNCTIONS[operator](one, other)
+        return (result := _DECIMAL_FUNCTIONS[operator](one, other)) or result.copy_abs()  # zero has no sign
     except DecimalException:
         raise ExpressionError(f"the decimal of {operator} has over 1000 digits", code="M255") from None
 
@@ -243,7 +243,7 @@ def negate(value: Any) -> Any:
     if kind is float or kind is DoubleLiteral:
         return -float(value)
     if kind is Decimal:
-        return value.copy_negate()
+        return value.copy_negate() if value else value.copy_abs()
     if isinstance(value, timedelta):
         return negate_duration(value)
     raise TypeMismatch("-", value)

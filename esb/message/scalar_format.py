@@ -17,18 +17,18 @@ _TIME_WITHOUT_T: Final = re.compile(r"\d{12}(\d\d)?(?!\d)")
 
 
 def spell_number(value: int | float | Decimal) -> str:
-    """The exact digits with trailing zeros: `1.50`, never `1.5E0`. Raises ValueError for NaN, infinity, and numbers
-    that need too many zeros."""
+    """The exact digits with trailing zeros: `1.50`, never `1.5E0`. Zero has no sign. Raises ValueError for NaN,
+    infinity, and numbers that need too many zeros."""
     if isinstance(value, Decimal):
         if not value.is_finite():
             raise ValueError(f"{value} is no number")
         if abs(int(value.as_tuple().exponent)) > MAX_EXPONENT:
             raise ValueError(f"{value} is too large, or too small, to be written out")
-        return f"{value:f}"
+        return f"{value:zf}"
     if isinstance(value, float):
         if not isfinite(value):
             raise ValueError(f"{value} is no number")
-        return repr(float(value))
+        return f"{Decimal(repr(float(value))):zf}"
     return str(int(value))
 
 

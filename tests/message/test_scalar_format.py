@@ -20,9 +20,11 @@ from esb.plugin.option_types import Encoding, decode_option
         (Decimal("1.50"), "1.50"),
         (Decimal("1E+3"), "1000"),
         (Decimal("1E-7"), "0.0000001"),
-        (Decimal("-0.0"), "-0.0"),
+        (Decimal("-0.0"), "0.0"),
         (0.1, "0.1"),
-        (1e22, "1e+22"),
+        (1e22, "10000000000000000000000"),
+        (1e-7, "0.0000001"),
+        (-0.0, "0.0"),
     ],
 )
 def test_numbers_keep_every_digit(value: Any, text: str) -> None:

@@ -147,7 +147,7 @@ class ValueConverter:
     def _float(self, value: Any, schema: Any, place: str) -> float:
         if isinstance(value, bool) or not isinstance(value, (int, float, Decimal)) or not Decimal(value).is_finite():
             _refuse("a number", value, place)
-        number = float(value)
+        number = float(value) or 0.0  # zero has no sign
         stored = to_single(number) if type_name(schema) == "float" else number
         shown = shortest_single(stored) if type_name(schema) == "float" else number
         if value not in (stored, Decimal(repr(stored)), Decimal(repr(shown))):

@@ -92,7 +92,7 @@ class Writer:
         if isinstance(value, int):
             return int(value)
         if isinstance(value, float):
-            return float(value) if isfinite(value) else _refuse_number(value, place)
+            return (float(value) or 0.0) if isfinite(value) else _refuse_number(value, place)
         if isinstance(value, (date, timedelta)):
             return spell_moment(value)
         raise EncodeError(f"JSON has no form for {_type_name(value)}", place=place)

@@ -159,7 +159,7 @@ class MsgpackCodec:
         if is_whole and -(2**63) <= value < 2**64:
             return int(value)
         if Decimal(repr(float(value))) == value or (isinstance(value, float) and value - value == 0):
-            return float(value)
+            return float(value) or 0.0
         if self._options.decimals == "text" and Decimal(value).is_finite():
             return f"{Decimal(value):f}"
         message = f'{value} is no double, and MessagePack has no decimals; decimals = "text" writes its digits'

@@ -161,7 +161,7 @@ def _to_whole(value: Any, lowest: int, limit: int, place: str) -> int:
 def _to_float(value: Any, place: str, *, is_single: bool) -> float:
     if not _is_number(value):
         _refuse("a number", value, place)
-    number = float(Decimal(value))
+    number = float(Decimal(value)) or 0.0  # zero has no sign
     stored = scalars.to_single(number) if is_single else number
     shown = scalars.shortest_single(stored) if is_single else number
     if value not in (stored, shown, Decimal(repr(stored)), Decimal(repr(shown))):

@@ -118,7 +118,7 @@ class SheetWriter:
         if len(whole) > MAX_DIGITS or len((whole + fraction).strip("0")) > MAX_DIGITS or len(fraction) > 300:
             message = f'a cell keeps {MAX_DIGITS} digits of a number; round it, or give its column the type "text"'
             raise EncodeError(message, code="M892")
-        return float(value), self._format(f"0.{'0' * min(len(fraction), 30)}".rstrip("."))
+        return float(value) or 0.0, self._format(f"0.{'0' * min(len(fraction), 30)}".rstrip("."))
 
     def _moment_cell(self, value: date | time | timedelta) -> tuple[float, str]:
         """The number of days, and the code of its format."""
