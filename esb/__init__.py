@@ -37,6 +37,7 @@ from esb.expressions import Optional
 from esb.keys import Key, Keys
 from esb.message.chunk_reader import file_of
 from esb.message.compression import Decompressor
+from esb.message.config_format import ConfigFormat
 from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.element_text import element_text, key_text
@@ -62,7 +63,9 @@ from esb.message.schemas import Schema
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
+from esb.message.value_rules import has_no_value
 from esb.message.xml_doctype import split_doctype
+from esb.message.xml_order import ElementOrder
 from esb.message.xml_threads import prepare_lxml
 from esb.network.addresses import split_address
 from esb.network.broker_session import BrokerSession
@@ -177,6 +180,7 @@ __all__ = [
     "CodecMembers",
     "Component",
     "ConfigError",
+    "ConfigFormat",
     "Conflict",
     "Connection",
     "ConnectionPool",
@@ -196,6 +200,7 @@ __all__ = [
     "DeliveryError",
     "Dropped",
     "Duration",
+    "ElementOrder",
     "EncodeError",
     "Encoding",
     "Envelope",
@@ -313,6 +318,7 @@ __all__ = [
     "file_of",
     "framed_source_peer",
     "framed_target_peer",
+    "has_no_value",
     "hook",
     "install_hint",
     "instead",

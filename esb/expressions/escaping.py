@@ -40,6 +40,8 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
             f"{{{text:.60}}} is {describe_value(value)}: it cannot stand in a text",
             code="M261", text=text, offset=offset, place=text[:80],
         )  # fmt: skip
+    if isinstance(value, float) and "e" in (digits := repr(float(value))):
+        value = Decimal(digits)  # a receiver expects no exponent
     try:
         return escape(to_string(value), quote, text, offset)
     except ExpressionError as error:

@@ -73,8 +73,8 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
     names = tuple(name for name in names if name != ONE_ITEM)
     if value is None:
         return [] if use.kind in ("loop", "pairs", "list") else value
-    if value == {} or (value == "" and use.may_be_default):
-        return [] if value == "" and use.kind != "size" and (rules.numbered or rules.xml) else value
+    if value == {} or (use.may_be_default and type(value) is str and not value.strip()):
+        return [] if value != {} and use.kind != "size" and (rules.numbered or rules.xml) else value
     if rules.numbered and is_position(names[-1]):
         is_one = not is_position(names[-2]) and _is_one_field(value, use, _repetition(rules, names))
     elif rules.numbered and type(value) is dict and _is_segment(value, names[-1], rules):

@@ -97,6 +97,18 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "a list of one, or `esb check` asks which is meant; -1",
     ),
     # -- formats
+    "copied_numbers": Difference(
+        "Formats",
+        '`<Net>100.50</Net>` in CSV with `decimal = ","`, and in xlsx',
+        "`100.50`, and a text",
+        "`100,50`, and a number",
+    ),
+    "xml_type_prefix": Difference(
+        "Formats",
+        '`xsi:type="ns2:Company"`, read with `prefixes = true`',
+        "`ns2:Company`",
+        "the prefix of `[namespaces]`",
+    ),
     # -- defaults
 }
 """All differences, by the name that the code uses for each."""

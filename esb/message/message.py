@@ -186,6 +186,8 @@ class Message(Struct, frozen=True, kw_only=True):
     """See `Decoded.plain`. True only while the body certainly is a plain tree."""
     decimal_mark: str = ""
     """The decimal mark of the file that a mapped body was made of."""
+    mapped_from: str = ""
+    """The format that a mapped body was made of."""
     raw_is_json: bool = False
     """Set for a part of a tree: `raw` is that part as JSON, whatever `format` is."""
     local: Mapping[str, Any] = {}

@@ -4,12 +4,25 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
-from esb import Codec, Component, ContentType, Context, Invalid, Message, Problem, StepEffect, Version, hook
+from esb import (
+    Codec,
+    Component,
+    ContentType,
+    Context,
+    ElementOrder,
+    Invalid,
+    Message,
+    MessageError,
+    Problem,
+    StepEffect,
+    Version,
+    hook,
+)
 
 log = logging.getLogger("esb.steps")
 MAX_WARNED_SENDERS: Final = 10_000
@@ -21,6 +34,7 @@ class Contract(Protocol):
 
     name: str
     kind: str
+    order: ElementOrder | None
 
     def check(self, message: Message, formats: bool, /) -> Sequence[Problem]: ...
 
@@ -49,10 +63,21 @@ class Check:
         self._codecs = codecs
 
     def apply(self, message: Message) -> Sequence[Message]:
-        self._reject_invalid(
-            self.contract.name, self.contract.check(self._body_to_check(message), self._formats), message
-        )
+        problems = self.contract.check(self._body_to_check(message), self._formats)
+        if problems and self._target and (ordered := self._in_order(message)) is not message:
+            message, problems = ordered, self.contract.check(ordered, self._formats)
+        self._reject_invalid(self.contract.name, problems, message)
         return (message,)
+
+    def _in_order(self, message: Message) -> Message:
+        """The XML that the route has made or changed, in the order of the contract. A sender's document stays."""
+        if self.contract.order is not None and message.changed:
+            with suppress(MessageError):  # the findings of the check say more
+                written = message.written()
+                if (ordered := self.contract.order.apply(written)) != written:
+                    tree = message.tree if type(message.body) is bytes else message.body
+                    return message.with_(body=ordered, tree=tree)
+        return message
 
     def _reject_invalid(self, contract: str, problems: Sequence[Problem], message: Message) -> None:
         """Raises Invalid when there are findings. Contract, step and route decide what happens then."""

@@ -51,7 +51,7 @@ class Map:
         mark = message.mark_of_codec(message.decimal_mark)
         mapped = replace(
             message, body=made, format="", codec=None, memory=None, media_type="", changed=True, head=0,
-            plain=plain and message.plain, decimal_mark=mark,
+            plain=plain and message.plain, decimal_mark=mark, mapped_from=message.format or message.mapped_from,
         )  # fmt: skip
         return (mapped,)
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import logging
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any
+from typing import Any, Final
 
+from esb_plugins.steps.copied_numbers import CopiedNumbers
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -13,34 +15,63 @@ from esb import (
     Codec,
     CodecMembers,
     Component,
+    ConfigFormat,
     ContentType,
     Context,
     HeadedCodec,
     Message,
     MessageError,
+    OptionError,
     StepEffect,
+    has_no_value,
     hook,
 )
 
+log = logging.getLogger("esb.steps")
+_WITH_POSITIONS: Final = ("csv", "xlsx", "fixed", "copybook", "text", "hl7", "astm", "edifact", "x12")
+"""Formats in which an empty value holds the place of the next one."""
+
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`codec_options` are the step's other keys: the options of the codec."""
+    """`codec_options` are the step's other keys: the options of the codec. `omit_empty` leaves out all that has no
+    value. The texts of `text_columns` are never written as numbers."""
 
     format: str
+    omit_empty: bool = False
+    text_columns: list[str] = []
     codec_options: dict[str, Any] = {}
 
 
 class Write:
     """Encodes the body. An unchanged body that came in this format is sent as the original bytes."""
 
-    def __init__(self, format: str, codec: Codec, has_default_options: bool) -> None:
-        self.format = format
+    def __init__(self, options: WriteOptions, codec: Codec, config_format: ConfigFormat, place: str) -> None:
+        self.format = options.format
         self.codec = codec
-        self._has_default_options = has_default_options
+        self._options = options
+        self._config_format = config_format
+        self._place = place
+        self._has_default_options = not options.codec_options and not options.omit_empty
+        self._numbers = _copied_numbers(options)
+        self._has_warned = False
         self._header_codec = codec if isinstance(codec, HeadedCodec) else None
         members = CodecMembers.of(codec)
         self._encode_plain, self._keeps = members.encode_plain, members.keeps
         self._memory_of = members.memory_of
+
+    def apply_with_notes(self, message: Message) -> tuple[Sequence[Message], Sequence[str]]:
+        """Like `apply`. Also names elements whose order the format loses, and logs that once."""
+        name = getattr(message.memory, "interleaved", "")
+        if not name or message.format == self.format:
+            return self.apply(message), ()
+        note = (
+            f'"{name:.80}" stands between other elements, and {self.format} loses that order; at the read write '
+            'mode = "jsonml" to keep it, or lossy = ["order"] if it does not matter'
+        )
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("%s: %s", self._place, note, extra={"message_id": message.uid})
+        return self.apply(message), (note,)
 
     def apply(self, message: Message) -> Sequence[Message]:
         tree = message.body
@@ -67,6 +98,10 @@ class Write:
             return (message.with_(body=message.raw, tree=tree, media_type=media_type),)
         memory = message.memory if is_same_format else None
         written = tree if is_same_format else message.annotated(tree)
+        if self._options.omit_empty:
+            written = self._without_empty(written, memory)
+        if self._numbers is not None:
+            written = self._with_numbers(self._numbers, written, message)
         if memory is None and self._memory_of is not None and message.origin is not None:
             memory = self._memory_of(message.origin)
         if message.plain and self._encode_plain is not None and memory is None:
@@ -77,10 +112,44 @@ class Write:
         media_type = self.codec.media_type
         return (replace(message, body=data, tree=tree, media_type=media_type, changed=True, head=head, plain=False),)
 
+    def _without_empty(self, tree: Any, memory: Any) -> Any:
+        """The root element of XML and the rows of JSON Lines stay, also when they are empty."""
+        is_named = "root" in self._options.codec_options or getattr(memory, "is_part", False)
+        has_root = (self.format == "xml" and not is_named) or (self.format == "jsonl" and tree == {"rows": []})
+        if has_root and isinstance(tree, Mapping) and len(tree) == 1:
+            return {name: _without_empty(value) for name, value in tree.items()}
+        return _without_empty(tree)
+
+    def _with_numbers(self, numbers: CopiedNumbers, tree: Any, message: Message) -> Any:
+        if self._config_format.applies("copied_numbers"):
+            return numbers.convert(tree, message)
+        if numbers.convert(tree, message) is not tree:
+            self._config_format.note("copied_numbers", self._place)
+            self._numbers = None  # it is noted once, and the search takes time
+        return tree
+
     def _can_reuse(self, read: Codec) -> bool:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format
         that it writes differ from the format that was read."""
         return self._keeps is None or self._keeps(read)
+
+
+def _without_empty(tree: Any) -> Any:
+    """The tree without fields and items that have no value, or that have only such fields and items."""
+    if isinstance(tree, (list, tuple)):
+        return [item for item in map(_without_empty, tree) if not has_no_value(item)]
+    if not isinstance(tree, Mapping) or "#mixed" in tree:  # an empty element in a text is a part of the text
+        return tree
+    fields = ((name, _without_empty(value)) for name, value in tree.items() if not has_no_value(value))
+    return {name: value for name, value in fields if not has_no_value(value)}
+
+
+def _copied_numbers(options: WriteOptions) -> CopiedNumbers | None:
+    """None for a format that writes a number as it writes its text."""
+    if options.format == "xlsx":
+        return CopiedNumbers(None, {*options.text_columns, *options.codec_options.get("types", ())})
+    mark = options.codec_options.get("decimal") if options.format == "csv" else None
+    return CopiedNumbers(mark, options.text_columns) if mark else None
 
 
 def _needs_charset(message: Message) -> bool:
@@ -92,8 +161,13 @@ def _needs_charset(message: Message) -> bool:
 
 
 def _open(options: WriteOptions, context: Context) -> AbstractAsyncContextManager[Write]:
+    if options.omit_empty and (options.format in _WITH_POSITIONS or options.codec_options.get("mode") == "jsonml"):
+        message = "in this format an empty value holds the place of the next one, and cannot be left out"
+        raise OptionError("omit_empty", message, "remove omit_empty")
+    if options.text_columns and options.format not in ("csv", "xlsx"):
+        raise OptionError("text_columns", "only csv and xlsx have such columns", "remove text_columns")
     codec = context.codec(options.format, options.codec_options)
-    return nullcontext(Write(options.format, codec, has_default_options=not options.codec_options))
+    return nullcontext(Write(options, codec, context.config_format, context.name))
 
 
 @hook

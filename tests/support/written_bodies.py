@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from esb.testing.harness import open_harness
 
 
@@ -21,9 +23,11 @@ memory = "out"
 """
 
 
-async def written(body: str, steps: str, more: str = "", version: int = 2) -> list[bytes]:
+async def written(
+    body: str, steps: str, more: str = "", version: int = 2, files: Mapping[str, str] | None = None
+) -> list[bytes]:
     """The delivered bodies; none when the message is refused."""
-    async with open_harness(route_config(steps, more, version)) as bus:
+    async with open_harness(route_config(steps, more, version), files=files) as bus:
         await bus.send("r", body)
         await bus.advance(1)
         return list(bus.targets["out"].bodies)

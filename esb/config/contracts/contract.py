@@ -10,6 +10,7 @@ from typing import Final, Literal, Protocol
 
 from esb.errors import Problem
 from esb.message.message import Message
+from esb.message.xml_order import ElementOrder
 from esb.redaction import one_line
 
 _IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -33,7 +34,9 @@ class Checker(Protocol):
 class Contract:
     """One contract."""
 
-    def __init__(self, name: str, kind: Kind, files: Sequence[Path], checker: Checker) -> None:
+    def __init__(
+        self, name: str, kind: Kind, files: Sequence[Path], checker: Checker, order: ElementOrder | None = None
+    ) -> None:
         self.name = name
         self.kind = kind
         self.files = tuple(files)
@@ -43,6 +46,8 @@ class Contract:
         self.secret = checker.secret
         """The names of the fields whose values must not be shown: fields with `"writeOnly": true` or an `x-class` in
         JSON Schema, or with a class in a field list."""
+        self.order = order
+        """The order of elements, if the contract is an XML Schema."""
         self._checker = checker
 
     def check(self, message: Message, formats: bool = False) -> list[Problem]:

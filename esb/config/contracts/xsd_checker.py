@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from collections.abc import Sequence
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -15,6 +16,7 @@ from esb.errors import DecodeError, MessageError, OptionError, Problem
 from esb.message.message import Message
 from esb.message.tree_rules import TREE_RULES
 from esb.message.xml_doctype import split_doctype
+from esb.message.xml_order import ElementOrder
 from esb.message.xml_threads import prepare_lxml
 from esb.redaction import is_secret, one_line
 
@@ -33,7 +35,13 @@ def xsd_contract(name: str, file: Path) -> Contract:
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {message}", code="E233") from error
     if folder.first_error:  # libxml2 ignores an import that it cannot load
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {folder.first_error}", code="E233")
-    return Contract(name, "xsd", folder.files, XsdChecker(schema))
+    order = ElementOrder(_read_schemas(folder.files))
+    return Contract(name, "xsd", folder.files, XsdChecker(schema), order)
+
+
+def _read_schemas(files: Sequence[Path]) -> list[etree._Element]:
+    parser = etree.XMLParser(resolve_entities=False, no_network=True, load_dtd=False, recover=True)
+    return [root for file in files if (root := etree.fromstring(file.read_bytes(), parser)) is not None]
 
 
 class SchemaFolderResolver(etree.Resolver):

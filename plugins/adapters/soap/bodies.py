@@ -41,6 +41,20 @@ class Bodies:
         except Fault as error:
             raise Invalid(f"the body cannot be read: {error}", code="M232") from error
 
+    def checked_in_order(self, payload: Payload, shape: Shape) -> Payload:
+        """Like `check`, for a body that goes out. Returns it in the order of its schema."""
+        try:
+            self.check(payload, shape)
+        except Invalid:
+            payload = self.in_order(payload, shape)
+            self.check(payload, shape)
+        return payload
+
+    def in_order(self, payload: Payload, shape: Shape) -> Payload:
+        """The payload with its elements in the order of the schema, where that is known."""
+        is_known = payload.tag == shape.tag and not shape.encoding
+        return self._schemas.in_order(payload, shape) if self._schemas is not None and is_known else payload
+
     def read(self, envelope: Envelope, shape: Shape) -> Payload:
         """The message in a Body. Raises Fault."""
         if shape.is_bare and envelope.tag != shape.tag:

@@ -73,7 +73,7 @@ class RequestWriter:
         try:
             payload, given = self._read_body(body, delivery.media_type)
             payload, attachments = without_attachments(payload)
-            self._bodies.check(payload, operation.request)
+            payload = self._bodies.checked_in_order(payload, operation.request)
             blocks, left = self._blocks(given, delivery)
             secured = [block for block in blocks if _is_own_security(block)]
             security, replaced = merge_security(self._security(), secured, signs=self._options.sign is not None)

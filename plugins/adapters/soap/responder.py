@@ -175,11 +175,12 @@ class Responder:
                 raise stored_fault(NO_RESPONSE, accepted.id, reason)
             return self._fixed[shape.tag]
         try:
-            self._service.bodies.check(without_attachments(payload)[0], shape)
+            bare = without_attachments(payload)[0]
+            is_in_order = self._service.bodies.checked_in_order(bare, shape) is bare
         except Invalid as error:
             self._log(f"the reply of %s is not the response of {operation.name}: %s", accepted, error)
             raise stored_fault(NO_RESPONSE, accepted.id, f"in the reply {error}") from error
-        return payload
+        return payload if is_in_order else self._service.bodies.in_order(payload, shape)
 
 
 def _with_references(fault: Fault, envelope: Envelope) -> Fault:

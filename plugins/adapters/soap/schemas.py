@@ -16,7 +16,7 @@ from esb_plugins.adapters.soap.schema_repair import STANDARD_SCHEMAS, repaired
 from esb_plugins.formats.xml.parser import Element
 from lxml import etree
 
-from esb import Invalid, is_secret, one_line
+from esb import ElementOrder, Invalid, MessageError, is_secret, one_line
 
 RPC: Final = "urn:esb:rpc"
 """The namespace in which the wrappers of the style rpc are declared. In their own one, the name may be taken."""
@@ -42,6 +42,7 @@ class Schemas:
         wrappers = "".join(_declare_wrapper(name, parts) for parts, name in self._wrappers.items())
         self._broken: Mapping[Name, str] = {}
         self._failure = ""
+        self._order = ElementOrder([*(schema for _, (_, schema) in _schemas(documents)), _schema(RPC, wrappers)])
         self._schema = self._compile(documents, wrappers, [("element", self._declared(shape)) for shape in literal])
 
     def _compile(self, documents: Sequence[Document], wrappers: str, needed: Sequence[Name]) -> Any:
@@ -82,6 +83,13 @@ class Schemas:
         declared = self._declared(shape)
         findings = self._findings(payload.xml if shape.parts is None else _renamed(payload.xml, declared))
         raise_findings([item.replace(declared, shape.tag) for item in findings])
+
+    def in_order(self, payload: Payload, shape: Shape) -> Payload:
+        """The element of this literal request or response, with all elements in the order of the schemas."""
+        try:
+            return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape)))
+        except MessageError:  # the findings of a check say more
+            return payload
 
     def check_values(self, values: bytes) -> None:
         """Raises Invalid unless each child of the element `values` of the namespace RPC fits its xsi:type."""

@@ -2,8 +2,9 @@
 
 Reading: `parser` (bytes to elements, safely), `reader` or `jsonml` (elements to a tree), `element_stream` (split),
 `simple_reader` (a shorter way for simple documents, with `shapes` and `shape_pattern`).
-Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one). Begin with
-`codec`. It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
+Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one), and
+`value_prefixes` completes both. Begin with `codec`.
+It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any
 
 from esb_plugins.formats.xml.options import Options
 
-from esb import Codec, Component, Context, OptionError, Reach, Sample, Trait, TreeRules, hook
+from esb import Codec, Component, Context, ElementOrder, OptionError, Reach, Sample, Trait, TreeRules, hook
 
 MAX_DEPTH = 250
 """The highest value of the option `depth`. The parser reads so many levels."""
@@ -47,7 +48,20 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
         raise OptionError("indent", f"{options.indent} is not between 0 and 16")
     if options.mode == "jsonml" and (options.arrays or options.types):
         raise OptionError("mode", "arrays and types have no effect with jsonml", "remove arrays and types")
-    return nullcontext(XmlCodec(options, context.namespaces()))
+    order = None if options.order is None else _order_of(options.order, context)
+    return nullcontext(XmlCodec(options, context.namespaces(), order, context.config_format))
+
+
+def _order_of(contract: str, context: Context) -> ElementOrder:
+    try:
+        order: ElementOrder | None = context.contract(contract).order
+    except OptionError as error:
+        problem = error.errors[0]
+        raise OptionError("order", problem.message, problem.hint, code=problem.code) from error
+    if order is None:
+        hint = "name a contract whose file ends with .xsd"
+        raise OptionError("order", f'"{contract}" is no XML Schema, and gives no order of elements', hint, code="E410")
+    return order
 
 
 def _traits(options: Options) -> Iterable[Trait]:
@@ -71,7 +85,7 @@ def esb_codecs() -> list[Component[Any]]:
             traits=_traits,
             tree=TreeRules(xml=True),
             reading=frozenset({"arrays", "types", "max_attributes", "max_size"}),
-            writing=frozenset({"root", "declaration", "indent", "empty", "nulls", "lossy"}),
+            writing=frozenset({"root", "declaration", "indent", "empty", "nulls", "order"}),
             open=open_codec,
             sample=Sample(
                 body='<Order id="Ä-1"><Line>a &amp; b</Line><Line>c</Line></Order>'.encode(),

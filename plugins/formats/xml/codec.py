@@ -7,6 +7,7 @@ from typing import Any
 
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
+from esb_plugins.formats.xml.interleaving import INTERLEAVING
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES
 from esb_plugins.formats.xml.options import Options
@@ -17,7 +18,7 @@ from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
 
-from esb import BadPart, Decoded, DecodeError, Part
+from esb import BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part
 
 
 class XmlCodec:
@@ -25,8 +26,16 @@ class XmlCodec:
 
     media_type = "application/xml"
 
-    def __init__(self, options: Options, namespaces: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        options: Options,
+        namespaces: Mapping[str, str],
+        order: ElementOrder | None = None,
+        config_format: ConfigFormat | None = None,
+    ) -> None:
         self._options = options
+        self._order = order
+        self._reports_order = "order" not in options.lossy
         all_namespaces = {
             **namespaces,
             **{prefix: uri for prefix, uri in options.namespaces.items() if prefix != "default"},
@@ -38,6 +47,7 @@ class XmlCodec:
             path_tree=build_path_tree(options.arrays, options.types),
             depth=options.depth,
             max_attributes=options.max_attributes,
+            config_format=config_format,
         )
         self._reader: Reader | JsonmlReader = self._tree_reader
         if options.mode == "jsonml":
@@ -76,13 +86,14 @@ class XmlCodec:
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{root: content}`. `memory` is the parsed document: it has the details that a tree cannot hold."""
         self._check_size(body)
+        INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
-            memory = self._memory(body)
-            return Decoded(memory.read_tree(), memory=memory, plain=True)
+            tree = self._memory(body).read_tree()
+            return Decoded(tree, memory=self._memory(body), plain=True)
         if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
             try:
                 tree = self._simple_reader.document(body)
-                return Decoded(tree, memory=ParsedDocument(body, self._parser, self._reader), plain=True)
+                return Decoded(tree, memory=self._memory(body), plain=True)
             except NotSimple:
                 pass
         root = self._parser.parse(body)
@@ -92,7 +103,7 @@ class XmlCodec:
         """The content of one part, which is an element, without the name of the element."""
         self._check_size(raw)
         root = self._parser.parse(raw)
-        return Decoded(self._reader.content(root), memory=self._memory(raw, root, part=True))
+        return Decoded(self._read_content(root), memory=self._memory(raw, root, part=True))
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
@@ -102,7 +113,7 @@ class XmlCodec:
             self._tree_reader,
             path,
             encoding=self._options.encoding,
-            read_content=self._reader.content,
+            read_content=self._read_content,
             make_memory=lambda raw: self._memory(raw, part=True),
         )
         return stream.parts(chunks, self._options.max_attributes, int(self._options.max_size))
@@ -111,18 +122,25 @@ class XmlCodec:
         """With `memory` the original document is edited. When the changes do not fit into it, a new document is
         written. Raises EncodeError when that would lose content of the original document (option lossy)."""
         if isinstance(memory, ParsedDocument):
-            return self._editor.write(tree, memory)
-        return self._writer.write(tree)
+            written = self._editor.write(tree, memory)
+        else:
+            written = self._writer.write(tree)
+        return written if self._order is None else self._order.apply(written)
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
         return isinstance(codec, XmlCodec) and codec._options.encoding in (None, self._options.encoding)
+
+    def _read_content(self, element: Element) -> Any:
+        INTERLEAVING.name = ""
+        return self._reader.content(element)
 
     def _check_size(self, body: bytes) -> None:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
 
     def _memory(self, raw: bytes, root: Element | None = None, *, part: bool = False) -> ParsedDocument:
-        return ParsedDocument(
-            raw, self._parser, self._reader, part, root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
-        )
+        """Describes the document that this thread has just read."""
+        root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
+        interleaved = INTERLEAVING.name if self._reports_order else ""
+        return ParsedDocument(raw, self._parser, self._reader, part, root, interleaved)

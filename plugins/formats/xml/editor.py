@@ -34,7 +34,8 @@ class ParsedDocument(Struct, frozen=True):
     """The document that a tree was read from, and its parser and reader. The codec returns it as `Decoded.memory`.
 
     `is_part`: the tree is the content of the root without its name. `root` is the parsed root of a small document,
-    which the check of a contract in XSD uses. It must not be changed.
+    which the check of a contract in XSD uses. It must not be changed. `interleaved` names an element that comes again
+    after another, so that the tree lacks their order.
     """
 
     raw: bytes
@@ -42,6 +43,12 @@ class ParsedDocument(Struct, frozen=True):
     reader: Reader | JsonmlReader
     is_part: bool = False
     root: Element | None = None
+    interleaved: str = ""
+
+    def root_text(self) -> str:
+        """The original document from its root element on."""
+        document = self.parser.checked_utf8(self.raw)
+        return document[prolog_end(document) :].decode()
 
     def read_tree(self) -> Any:
         """The original tree, without any changes."""
@@ -108,7 +115,7 @@ class Editor:
         if edited is not None:
             return edited
         self._refuse_losses(memory, origin())
-        return self._writer.write(tree_with_root, origin(), memory.parser.doctype(memory.raw))
+        return self._writer.write(tree_with_root, origin(), memory.parser.doctype(memory.raw), memory.root_text)
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
         """The tree with its root element. The tree of a part lacks it."""
@@ -163,6 +170,7 @@ class Editor:
         lines = [_text_of(item) for item in nodes]
         if unedited and not (written := original[prolog_end(original) :].decode()).startswith(unedited):
             lines[nodes.index(root)] = respell(lines[nodes.index(root)], unedited, written)
+        lines[nodes.index(root)] = self._writer.with_value_prefixes(lines[nodes.index(root)], memory.root_text)
         if doctype := memory.parser.doctype(memory.raw):
             lines.insert(nodes.index(root), doctype)
         has_declaration = form.declaration

@@ -44,4 +44,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     nulls: Literal["nil", "omit", "empty"] | None = None
     """Writing: the form of null. It has no default."""
     lossy: list[Loss] = []
-    """Writing: the parts of the original document that may be lost."""
+    """Writing: the parts of the original document that may be lost. Reading: with "order", another format may lose the
+    order of elements without a warning."""
+    order: str | None = None
+    """Writing: the contract in XML Schema that gives the order of the elements."""

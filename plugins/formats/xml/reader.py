@@ -9,12 +9,13 @@ from copy import copy
 from decimal import Decimal
 from typing import Any, Final
 
+from esb_plugins.formats.xml.interleaving import INTERLEAVING
 from esb_plugins.formats.xml.parser import WHITESPACE, Element, too_many_attributes
 from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.tree_keys import NIL, TreeKeys, attribute_keys
 from esb_plugins.formats.xml.value_types import TYPE_TAG, has_built_in_type
 
-from esb import DecodeError
+from esb import ConfigFormat, DecodeError
 
 TEXT_KEY: Final = "#text"
 MIXED_KEY: Final = "#mixed"
@@ -38,7 +39,9 @@ class Reader:
         path_tree: PathNode | None = None,
         depth: int = 100,
         max_attributes: int = 256,
+        config_format: ConfigFormat | None = None,
     ) -> None:
+        self._format = config_format or ConfigFormat()
         self.prefixes = prefixes
         self.elements = TreeKeys("", prefixes)
         self.attributes = TreeKeys("@", prefixes)
@@ -150,6 +153,8 @@ class Reader:
         if len(tree) < len(items):
             named = attribute_keys(element, keys)
             tree = {named[name]: value for name, value in items}
+        if self.prefixes is not None and (name := element.get(TYPE_TAG)) is not None:
+            tree[keys[TYPE_TAG]] = self._type_name(element, name, self.prefixes)
         if NIL in tree and _BOOL.get(tree[NIL].strip(WHITESPACE)) is not True:
             del tree[NIL]
         if node is not None:
@@ -158,6 +163,15 @@ class Reader:
                 if below is not None and below.type != "text":
                     tree[key] = self._convert(value, below, element, key)
         return tree
+
+    def _type_name(self, element: Element, name: str, prefixes: Mapping[str, str]) -> str:
+        """An `xsi:type` with the configured prefix, as names have it. The sender's means nothing in a new document."""
+        prefix, _, local = name.strip().rpartition(":")
+        own = prefixes.get(element.nsmap.get(prefix or None), prefix)
+        if own == prefix:
+            return name
+        self._format.note("xml_type_prefix", "prefixes = true")
+        return f"{own}:{local}" if self._format.applies("xml_type_prefix") else name
 
     def _read_leaf(self, element: Element, tree: dict[str, Any], node: PathNode | None) -> Any:
         value: Any = element.text or ""
@@ -222,6 +236,8 @@ def add_value(tree: dict[str, Any], key: str, value: Any, node: PathNode | None)
 
 def _append_repeated(tree: dict[str, Any], key: str, value: Any) -> None:
     """Adds the value of a repeated name. From the second value on the key has a list."""
+    if next(reversed(tree)) != key:
+        INTERLEAVING.name = key
     before = tree[key]
     if type(before) is list:
         before.append(value)

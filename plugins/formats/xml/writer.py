@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Final, Literal
@@ -12,6 +12,7 @@ from esb_plugins.formats.xml.jsonml import split_element
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
+from esb_plugins.formats.xml.value_prefixes import declare_value_prefixes
 from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label
 from msgspec import Struct
 
@@ -52,9 +53,11 @@ class Writer:
         """The names for writing into a document that was read from XML, below the element at `path`."""
         return OriginNames(origin, self._names.for_document(), path, None, parent_namespace)
 
-    def write(self, tree: Any, origin: Origin | None = None, doctype: str = "") -> bytes:
+    def write(
+        self, tree: Any, origin: Origin | None = None, doctype: str = "", original: Callable[[], str] = str
+    ) -> bytes:
         """The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read
-        from. Its `doctype` is written if it names the root."""
+        from. Its `doctype` is written if it names the root, and `original` gives its root element."""
         options = self._options
         names = self._names.for_document() if origin is None else self.origin_names(origin)
         out: list[str] = []
@@ -69,12 +72,17 @@ class Writer:
         declarations = names.root_declarations()
         if declarations:
             out[0] = f"{out[0]}{declarations}"
+        text = self.with_value_prefixes("".join(out), original)
         if doctype and re.split(r"[\s\[>]+", doctype)[1] == out[0][1:].partition(" ")[0]:
-            out.insert(0, f"{doctype}\n")
+            text = f"{doctype}\n{text}"
         xml_declaration = (
             f'<?xml version="1.0" encoding="{encoding_label(options.encoding)}"?>\n' if options.declaration else ""
         )
-        return encode_text(xml_declaration + "".join(out) + separator, options.encoding)
+        return encode_text(xml_declaration + text + separator, options.encoding)
+
+    def with_value_prefixes(self, root: str, original: Callable[[], str]) -> str:
+        """The text of a root element, which also declares the prefixes that its values use."""
+        return declare_value_prefixes(root, self._names.namespaces, original)
 
     def write_fragments(self, key: str, value: Any, names: OriginNames, place: str) -> list[str]:
         """The elements of one field, each as a document of its own."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from support.written_bodies import written
 
@@ -30,8 +32,40 @@ async def test_a_calculated_zero_is_written_without_a_minus(write: str) -> None:
 
 @pytest.mark.parametrize(
     "last",
-    ['{ write = "xml", root = "R" }', '{ write = "csv" }', '{ write = "yaml" }', '{ template = "text", text = "{body.x}" }'],
+    [
+        '{ write = "xml", root = "R" }',
+        '{ write = "csv" }',
+        '{ write = "yaml" }',
+        '{ template = "text", text = "{body.x}" }',
+    ],
 )
 async def test_a_double_is_written_without_an_exponent(last: str) -> None:
-    [body] = await written('{"a": "1e-7"}', f'{{ read = "json" }}, {{ map = "m" }}, {last}', "[map.m]\nx = 'double(body.a)'")
+    [body] = await written(
+        '{"a": "1e-7"}', f'{{ read = "json" }}, {{ map = "m" }}, {last}', "[map.m]\nx = 'double(body.a)'"
+    )
     assert b"0.0000001" in body
+
+
+ROW = "<R><net>100.50</net><qty>3</qty><code>007</code><v>1.2.3</v><day>20261231</day><no>1.10</no></R>"
+COPY = "[map.m]\n" + "".join(f"{name} = 'body.R.{name}'\n" for name in ("net", "qty", "code", "v", "day", "no"))
+COPY += "own = { text = '1.0' }"
+
+
+@pytest.mark.parametrize(("version", "net"), [(1, "100.50"), (2, "100,50")])
+async def test_an_amount_of_xml_gets_the_decimal_mark_and_codes_do_not(version: int, net: str) -> None:
+    write = '{ write = "csv", delimiter = ";", decimal = ",", text_columns = ["no"] }'
+    sent = await written(ROW, f'{{ read = "xml" }}, {{ map = "m" }}, {write}', COPY, version)
+    assert sent == [f"net;qty;code;v;day;no;own\r\n{net};3;007;1.2.3;20261231;1.10;1.0\r\n".encode()]
+
+
+async def test_an_amount_of_xml_is_a_number_in_a_workbook() -> None:
+    write = '{ write = "xlsx", text_columns = ["no"] }, { read = "xlsx" }, { write = "jsonl" }'
+    [sent] = await written(ROW, f'{{ read = "xml" }}, {{ map = "m" }}, {write}', COPY)
+    texts = {"code": "007", "v": "1.2.3", "day": "20261231", "no": "1.10", "own": "1.0"}
+    assert json.loads(sent) == {"net": 100.5, "qty": 3, **texts}
+
+
+@pytest.mark.parametrize("read", ["", ', decimal = ","'])
+async def test_thousands_of_a_file_with_semicolons_do_not_become_a_fraction(read: str) -> None:
+    steps = f'{{ read = "csv", delimiter = ";"{read} }}, {{ write = "csv", delimiter = "|", decimal = "," }}'
+    assert await written("a;b\n1.234;1,5\n", steps) == [b"a|b\r\n1.234|1,5\r\n"]
