@@ -93,6 +93,17 @@ async def test_the_parts_of_an_rpc_operation_are_checked_by_their_types(server):
     assert [read_by_zeep("Soap11", "Price", request.root).count for request in server.requests] == [3]
 
 
+async def test_a_request_is_sent_in_the_order_of_its_schema(server):
+    async with calling(server) as call:
+        await call('<PlaceOrder xmlns="urn:orders"><Count>2</Count><Sku>A</Sku></PlaceOrder>')
+    server.answers = [
+        (200, envelope('<o:PriceResponse xmlns:o="urn:orders"><amount>1.5</amount></o:PriceResponse>'), "text/xml")
+    ]
+    async with calling(server, operation="Price") as call:
+        await call('<o:Price xmlns:o="urn:orders"><count>3</count><sku>A</sku></o:Price>')
+    assert [[child.text for child in request.root[-1][0]] for request in server.requests] == [["A", "2"], ["A", "3"]]
+
+
 async def test_a_body_that_does_not_fit_the_wsdl_is_not_sent(server):
     bodies = {
         ORDER.replace("Größe", "much too long"): "Sku.*maxLength",
