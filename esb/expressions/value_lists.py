@@ -105,9 +105,9 @@ def filled_items(scope: Any, meter: Meter, value: Any, function: str) -> list[An
 
 def choose_function(rule: Rule, old: Callable[..., Any]) -> Callable[..., Any]:
     """The function for the format. Lists of numbers or of words have one result in both, and take the shorter way."""
-    is_refused = old in (lists.total, collection_functions.average)  # format 1 refuses all that differs
+    is_refused = old is lists.total  # format 1 refuses all that differs
     chosen = old if is_refused and not rule.is_new else rule.choose("lists", old, BY_VALUE[old])
-    has_pairs = old in (lists.sort_by, collection_functions.min_by, collection_functions.max_by)
+    has_pairs = old is sort_by_in_format_1
 
     def call(scope: Any, meter: Meter, items: Any, *more: Any) -> Any:
         is_plain = type(items) is list and _are_plain([key for key, _ in items] if has_pairs else items)
