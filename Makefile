@@ -93,6 +93,7 @@ bench: $(DEV)
 
 docs: $(DEV)
 	$(PY) -m esb.config.tools.reference docs/reference/configuration.md
+	$(PY) -m esb.config.tools.format_reference docs/reference/format-2.md
 	$(PY) -m esb.cli.reference docs/reference/commands.md
 	PYTHONPATH=tests $(PY) -m support.adapter_overview
 	$(PY) -m esb.config.tools.plugin_reference docs/reference/plugins/plugin-interface.md

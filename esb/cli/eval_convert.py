@@ -23,11 +23,12 @@ from esb.cli.options import config_option, headers_option, parse_headers
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_text
 from esb.clock import SystemClock
-from esb.config.locations import find_config
+from esb.config.locations import find_config, read_format_and_zone
 from esb.config.model import BusSettings, Config, Defaults
 from esb.errors import ConfigError, EncodeError, EsbError
 from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.conversions import to_string
+from esb.message.config_format import LATEST_FORMAT
 from esb.message.message import Headers, Message
 from esb.plugin.interfaces import Codec, Component
 from esb.plugin.registry import load_plugins
@@ -35,16 +36,20 @@ from esb.routing.component_services import BusServices
 
 
 def _create_services(file: Path | None) -> BusServices:
-    """The services for components, from the named configuration. Without one: the defaults, with the plugins of the
-    configuration that other commands would find."""
+    """The services for components, from the named configuration. Without one: the defaults, with the plugins, the
+    format and the time zone of the configuration that other commands would find."""
     if file is not None:
         config, registry = load_config(file)
         return BusServices(config, registry, SystemClock())
-    config = Config(file=Path("routes.toml").absolute(), hash="", bus=BusSettings(), defaults=Defaults())
+    version, zone = LATEST_FORMAT, BusSettings().time_zone
     try:
-        registry = load_config_plugins(find_config(None, os.environ))
+        found = find_config(None, os.environ)
+        version, zone = read_format_and_zone(found)
+        registry = load_config_plugins(found)
     except ConfigError:
         registry = load_plugins()
+    bus = BusSettings(time_zone=zone)
+    config = Config(file=Path("routes.toml").absolute(), format=version, hash="", bus=bus, defaults=Defaults())
     return BusServices(config, registry, SystemClock())
 
 
@@ -112,9 +117,9 @@ def evaluate(
     _: bool,
     trace: bool,
 ) -> None:
-    """Evaluate an expression and print the result as JSON. The plugins of the configuration can be used, and with -f
-    also its variables, namespaces and time zone. Exits with 2 when the expression is invalid, and with 1 when it fails
-    on this message."""
+    """Evaluate an expression and print the result as JSON. The plugins, the format and the time zone of the
+    configuration are used, and with -f also its variables and namespaces. Exits with 2 when the expression is invalid,
+    and with 1 when it fails on this message."""
     services = _create_services(file)
     data = b"" if body is None else body.read()
     ending = Path(str(getattr(body, "name", ""))).suffix.lower().removeprefix(".")

@@ -83,6 +83,7 @@ def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) 
             for got in items
         ],
         "held": [{"part": item.part, "state": item.state, "reason": item.reason} for item in outcome.held],
+        "differences": list(outcome.differences),
     }
 
 
@@ -90,6 +91,8 @@ def _print_dry_run(response: Any) -> None:
     for item in response["deliveries"]:
         print_line(" ".join([f"-> {item['target']}", *(printable(text) for text in item["values"].values())]))
         print_text(body_text(item["body"]))
+    for difference in response["differences"]:
+        print_line(f"note: {difference}", err=True)
     text = response["said"] if response["state"] == "refused" else response["reason"]
     print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
     parts = [item for item in response["held"] if item["part"] is not None]

@@ -55,7 +55,7 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, suggest_name
 from esb.config.toml.usual_words import explain_usual_word
 from esb.errors import ConfigError, Problem
-from esb.message.config_format import LATEST_FORMAT
+from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.plugin.registry import Registry
 
 S = TypeVar("S", bound=Struct)
@@ -163,12 +163,13 @@ class ConfigBuilder:
         self._registry = registry
         self._merged = merged
         self._files = files
+        self._format = ConfigFormat(files.format)
         self._diagnostics = diagnostics
 
     def build(self) -> Config:
         """Reads every section, then lints the result."""
         self._check_top_level()
-        bus = self._convert(self._section("bus"), BusSettings, ("bus",), BusSettings())
+        bus = self._read_bus()
         defaults = self._read_defaults()
         retry = {"patient": RetryPolicy(), **self._read_structs("retry", RetryPolicy, RetryPolicy())}
         secrets = read_secrets(self._section("secrets"), self._diagnostics, self._registry.secret_readers)
@@ -179,7 +180,7 @@ class ConfigBuilder:
             "default": listener,
             **self._read_structs("listener", Listener, listener, default={"bind": bus.http}),
         }
-        components = ComponentReader(self._registry, self._diagnostics)
+        components = ComponentReader(self._registry, self._diagnostics, self._format)
         steps, lookups = self._section("steps"), self._section("lookup")
         names = DefinedNames(
             steps, self._section("target"), self._section("route"), retry, auth, lookups, self._section("topic")
@@ -312,6 +313,10 @@ class ConfigBuilder:
         """Converts a section to its Struct. Invalid fields are reported and keep the value of `fallback`."""
         result = values.convert(value, kind, place, self._diagnostics)
         return values.convert_valid_fields(value, kind, fallback) if result is None else result
+
+    def _read_bus(self) -> BusSettings:
+        defaults = {} if self._format.applies("typed_times") else {"typed_times": "utc"}
+        return self._convert({**defaults, **self._section("bus")}, BusSettings, ("bus",), BusSettings())
 
     def _read_defaults(self) -> Defaults:
         value = dict(self._section("defaults"))

@@ -21,12 +21,14 @@ from esb.config.sections.config_files import (
     companion_files,
     compute_hashes,
     files_matching,
+    is_format,
     relative_name,
 )
 from esb.config.sections.environments import ENVIRONMENT_FILE, current_environment, overlay_path
 from esb.config.stored_tables import read_stored_tables
 from esb.config.toml import syntax
 from esb.errors import ConfigError, Problem
+from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.local_files import folder_files
 from esb.plugin.registry import Registry, is_unchanged
 
@@ -75,6 +77,15 @@ def library_folders(file: Path) -> list[Path]:
     return [file.parent / folder for folder in named if isinstance(folder, str)] if isinstance(named, list) else []
 
 
+def read_format_and_zone(file: Path) -> tuple[int, str]:
+    """The format and `[bus] time_zone` of a configuration, which may have errors. The file of the environment may name
+    another zone."""
+    environment, version = current_environment(), _read_head(file).get("esb")
+    overlay = _read_bus_section(overlay_path(file, environment)) if environment else {}
+    zone = {**_read_bus_section(file), **overlay}.get("time_zone", BusSettings().time_zone)
+    return version if is_format(version) else LATEST_FORMAT, str(zone)
+
+
 def _read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
     """The section `[bus]`; {} when the file cannot be read."""
     found = _read_head(file, text).get("bus", {})
@@ -82,7 +93,7 @@ def _read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
 
 
 def _read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
-    """The keys `bus` and `include`; {} when the file cannot be read."""
+    """The keys `esb`, `bus` and `include`; {} when the file cannot be read."""
     try:
         return _parse_head(syntax.decode(file.read_bytes(), str(file)) if text is None else text)
     except (OSError, ConfigError):
@@ -93,7 +104,7 @@ def _read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
 def _parse_head(text: str) -> Mapping[str, Any]:
     """Parses and caches these keys. Each status asks for them, and parsing a large file takes longer than the rest of a
     status."""
-    return {key: value for key, value in syntax.parse(text, "").items() if key in ("bus", "include")}
+    return {key: value for key, value in syntax.parse(text, "").items() if key in ("esb", "bus", "include")}
 
 
 def data_folder(file: Path) -> Path:

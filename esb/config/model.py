@@ -462,7 +462,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     plugins: str | None = None
     library: tuple[str, ...] = ()
     time_zone: str = "UTC"
-    typed_times: Literal["utc", "local"] = "utc"
+    typed_times: Literal["utc", "local"] = "local"
     drain: Duration = Duration(30)
     start: Literal["strict", "last-good"] = "strict"
     reload: Literal["plan", "watch"] = "plan"

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Final
 
 from msgspec import Struct
 
 FORMATS: Final = (1, 2)
 LATEST_FORMAT: Final = FORMATS[-1]
+MAX_NOTES: Final = 200
+"""Places with a difference that a bus remembers. Further ones are not reported."""
 
 
 class Difference(Struct, frozen=True):
@@ -110,8 +114,38 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "the prefix of `[namespaces]`",
     ),
     # -- defaults
+    "typed_times": Difference(
+        "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"
+    ),
+    "counted_control_numbers": Difference(
+        "Defaults",
+        "the control numbers of `acknowledge`, and of a `batch` of interchanges, without `counter`",
+        "hashes, which may repeat",
+        "1, 2, 3 and so on, as with `counter = true`",
+    ),
 }
 """All differences, by the name that the code uses for each."""
+
+_SHOWN_APART: ContextVar[dict[tuple[str, str], None] | None] = ContextVar("differences_apart", default=None)
+
+
+def describe_difference(name: str, place: str) -> str:
+    """A place with its entry of `DIFFERENCES`, as plain text."""
+    item = DIFFERENCES[name]
+    example = f"{item.example} (format 1: {item.in_format_1}; format 2: {item.in_format_2})"
+    return f"{place} depends on the format, like {example.replace('`', '')}"
+
+
+@contextmanager
+def noting_differences_apart() -> Iterator[Mapping[tuple[str, str], None]]:
+    """Collects the differences that planning in this block shows, with their places. The running bus does not get
+    them."""
+    shown: dict[tuple[str, str], None] = {}
+    token = _SHOWN_APART.set(shown)
+    try:
+        yield shown
+    finally:
+        _SHOWN_APART.reset(token)
 
 
 class ConfigFormat:
@@ -134,7 +168,11 @@ class ConfigFormat:
     def note(self, difference: str, place: str) -> None:
         """Records that format 2 would have given a message another result. `place` is a text of the configuration,
         such as the expression. It never has a value of the message."""
-        if (difference, place) not in self.noted and not self.applies(difference):
+        if self.applies(difference):
+            return
+        if (apart := _SHOWN_APART.get()) is not None:
+            apart[difference, place] = None
+        elif (difference, place) not in self.noted and len(self.noted) < MAX_NOTES:
             self.noted[difference, place] = None
             if self.on_note is not None:
                 self.on_note(difference, place)

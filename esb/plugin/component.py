@@ -148,6 +148,8 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """Raises OptionError for wrong options before anything is opened."""
     warnings: Callable[[O], Iterable[OptionError]] | None = None
     """Yields the warnings of `esb check` about options that are valid, but probably not meant."""
+    defaults_in_format_1: Mapping[str, Any] = {}
+    """For a source, target or step: options that have another default in a configuration with `esb = 1`."""
     reach: Callable[[O], Reach] | None = None
     """The files, programs and code that the options name, besides the files of `tls`. Without it a draft of the
     configuration treats the component as Python code, unless it is part of esb."""

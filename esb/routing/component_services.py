@@ -233,6 +233,7 @@ class BusServices(Services):
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
         services.position_reader, services.gate = self.position_reader, self.gate
         services.stragglers, services.counters = self.stragglers, self.counters
+        services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
             same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}

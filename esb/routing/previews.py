@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from esb.message.config_format import noting_differences_apart
+
 IS_PREVIEW: ContextVar[bool] = ContextVar("is_preview", default=False)
 
 
@@ -15,6 +17,7 @@ def previewing() -> Iterator[None]:
     """The block must not await or start tasks: a canary previews with the steps that also plan real messages."""
     token = IS_PREVIEW.set(True)
     try:
-        yield
+        with noting_differences_apart():
+            yield
     finally:
         IS_PREVIEW.reset(token)

@@ -20,7 +20,7 @@ def refuse_hidden_places(step: CompiledStep, before: Message, result: Any, numbe
     numbering = numberings[before.media_type]
     hidden = [after for after in result if type(after) is Message and not _keeps_places(before, after, numbering)]
     if hidden and numbering.is_lacking(before.body):
-        hint = "get a number with enrich from a counter, and write it as the reference"
+        hint = "get a number with enrich from a counter, and write it as the reference; acknowledge has counter = false"
         text = f"{step.name}: the body has no control numbers yet, and this step hides their places; {hint}"
         raise MessageError(text, code="M800", place=step.name)
 

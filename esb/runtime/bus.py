@@ -51,6 +51,7 @@ from esb.runtime.canary_slot import CanarySlot
 from esb.runtime.disk_sampler import DiskSampler
 from esb.runtime.drift_detector import DriftDetector
 from esb.runtime.erasures import Erasures, RunningParts
+from esb.runtime.format_notes import FormatNotes
 from esb.runtime.free_memory import release_free_memory
 from esb.runtime.hold_comparison import HoldComparison
 from esb.runtime.inbound import Inbound
@@ -105,6 +106,8 @@ class Bus:
         self.files_notice, self.approval_warning = FilesNotice(), ""
         self.tested_reload = ""  # the plan of the last reload whose dry run found no risk
         self.probes: dict[str, ProbeResult] = {}
+        self.format_notes = FormatNotes(running, clock)
+        services.format.on_note = self.format_notes.add
         self.traffic = TrafficMeter(counters, clock)
         self.counters = QualityCounters(self.traffic)
         store.on_counted = self.traffic.count_made

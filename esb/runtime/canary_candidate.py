@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import asyncio
 
+from msgspec.structs import replace
+
 from esb.config.loader import load
 from esb.config.locations import restore_config
 from esb.config.model import Canary, Config, Place
@@ -56,6 +58,7 @@ async def _load_version(bus: Bus, config: Config, name: str, registry: Registry)
 def _find_forbidden_changes(before: Config, after: Config) -> list[tuple[Place, Problem]]:
     """The changes that a trial cannot test, with their places."""
     hint = "apply it with esb plan and esb apply"
+    after = replace(after, format=before.format)  # sources and targets keep the running format until the promotion
     found: list[tuple[Place, Problem]] = [
         (("bus",), Problem("E292", problem.message, hint)) for problem in find_restart_problems(before, after, {})
     ]

@@ -121,6 +121,7 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     bus.row_uses.collect()
     running = bus.running
     running.config, running.registry, running.services = config, ready.registry, ready.services
+    bus.format_notes.apply_config(before)
     bus.cluster.apply_config(config)
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.registry, ready.planners)

@@ -46,7 +46,7 @@ def codes() -> set[str]:
 
 def whole(block: str, code: str) -> str:
     """A table of what a page shows: the head, the target erp and an owner are added where the block leaves them out."""
-    if block.startswith("esb = ") or code == "E106":
+    if block.startswith("esb = 1") or code == "E106":
         return block
     owner = "" if "[defaults]" in block else '[defaults]\nowner = "team@example.org"\n'
     target = "" if "[target.erp]" in block or '"erp"' not in block else '[target.erp]\nmemory = "erp"\n'

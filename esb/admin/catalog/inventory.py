@@ -74,7 +74,7 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
     graph = build_graph(config)
     contracts = {name: load_contract(name) for name in graph.contracts}
     classes = find_classes(config, config.folder / "contracts")
-    waivers = read_policy(config.folder).waivers if has_policy(config) else ()
+    waivers = read_policy(config).waivers if has_policy(config) else ()
     entries = []
     for links in graph.routes:
         route, targets = config.routes[links.name], list_targets(links.to, config)

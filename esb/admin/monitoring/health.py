@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Literal, TypedDict
+from typing import Final, Literal, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.cluster_status import dead_node_problems
@@ -14,8 +14,11 @@ from esb.admin.operation.counters import counter_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
+from esb.runtime.format_notes import format_reason, format_title
 from esb.runtime.unapplied_files import describe_unapplied
 from esb.store.quality import field_profile
+
+MAX_FORMAT_PROBLEMS: Final = 10
 
 
 class Health(TypedDict):
@@ -64,6 +67,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *await _drift_problems(control),
+        *_format_problems(control),
         *await counter_problems(control),
         *await acknowledgement_problems(control),
     ]
@@ -77,6 +81,20 @@ async def _drift_problems(control: ControlBus) -> list[ProblemJson]:
         {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: {do}"}
         for route, news in drift.items()
     ]
+
+
+def _format_problems(control: ControlBus) -> list[ProblemJson]:
+    """The first lines at which format 2 would have given a message another result. The bus stays ready. Only title and
+    command name the message, so that equal problems of several workers become one."""
+    notes = [] if control.bus is None else control.bus.format_notes.list_open()
+    return [
+        {
+            "component": f"format.{note.route}".rstrip("."), "state": "degraded", "title": format_title(note),
+            "reason": format_reason(control.config, problem),
+            "command": f"esb explain {note.uid}" if note.uid else f"esb docs {problem.code}",
+        }
+        for note, problem in notes[:MAX_FORMAT_PROBLEMS]
+    ]  # fmt: skip
 
 
 async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
@@ -22,7 +23,7 @@ _HELD: Final = {
 """For each kind: the name of one item, and what to do."""
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
 _DRIFT_COMMAND: Final = "esb quality"
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "review", "subscription"})
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
 _PAGES: Final = {
     "table": ("Open the configuration", "/ui/config"),
@@ -53,7 +54,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     def needs_shell(self) -> bool:
         """Whether it has a command for which no page has a button."""
         return bool(self.command) and (
-            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "ack", "canary"))
+            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "format", "ack", "canary"))
         )
 
     @property
@@ -75,7 +76,15 @@ def list_problems(status: Values, traffic: Values, held: Mapping[str, Sequence[V
         elif incident.component in targets:
             problem = _with_target(problem, targets[incident.component])
         problems.append(problem)
-    return sorted(problems, key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
+    return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
+
+
+def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
+    """One component can have several problems."""
+    seen = Counter[str]()
+    for problem in problems:
+        seen[problem.id] += 1
+        yield problem if seen[problem.id] == 1 else replace(problem, id=f"{problem.id}-{seen[problem.id]}")
 
 
 def _routes_by_component(status: Values) -> dict[str, list[Values]]:

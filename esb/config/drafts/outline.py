@@ -20,6 +20,7 @@ from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_target
 from esb.config.sections.templates import RouteTemplates
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
+from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry
 
 
@@ -45,12 +46,13 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
     """Raises ConfigError for a text that is not TOML. Other errors are left to the loader."""
     diagnostics, known = Diagnostics(SourceMap()), registry.components
     empty_snapshot = None if environment else Path(os.devnull)
-    merged = ConfigFiles(file, diagnostics, texts, empty_snapshot).merge(known)
+    files = ConfigFiles(file, diagnostics, texts, empty_snapshot)
+    merged = files.merge(known)
     values = apply_policies(RouteTemplates(merged, diagnostics, known).expand_routes(), diagnostics)
     sections = ("steps", "target", "route", "retry", "auth", "lookup", "topic")
     names = DefinedNames(*(section_of(values, key) for key in sections))
     names = names._replace(retry={"patient": {}, **names.retry})
-    reader = ComponentReader(registry, diagnostics)
+    reader = ComponentReader(registry, diagnostics, ConfigFormat(files.format))
     context = ParseContext(diagnostics, reader, Defaults(), names, file.parent, file.parent)
     for name in names.targets:
         read_target(context, name, section_of(names.targets, name))

@@ -11,10 +11,12 @@ from typing import Any, Final, Literal
 from msgspec import Struct, field
 
 from esb.config.model import Config, Place
+from esb.config.sections.expressions import bus_time_zone
 from esb.config.toml import structs, syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem
 from esb.expressions import Environment, ExpressionProblems, Program
+from esb.message.config_format import ConfigFormat
 
 POLICY_NAME: Final = "policy.toml"
 MAX_POLICY_BYTES: Final = 1_000_000
@@ -62,8 +64,9 @@ def has_policy(config: Config) -> bool:
     return POLICY_NAME not in config.file_texts and os.path.lexists(config.folder / POLICY_NAME)
 
 
-def read_policy(folder: Path) -> Policy:
-    """Raises ConfigError with every error of the file."""
+def read_policy(config: Config) -> Policy:
+    """The rules beside a configuration, in its format and time zone. Raises ConfigError with every error."""
+    folder = config.folder
     file = folder / POLICY_NAME
     text = _read_text(file)
     content, diagnostics = syntax.parse(text, str(file)), Diagnostics(SourceMap())
@@ -81,7 +84,7 @@ def read_policy(folder: Path) -> Policy:
             Problem("E111", f"{POLICY_NAME} has no rule", "write [rule.NAME], or remove the file", file=str(file))
         )
     if not diagnostics.problems:
-        rules = [_read_rule(name, value, diagnostics) for name, value in sections.items()]
+        rules = [_read_rule(name, value, config, diagnostics) for name, value in sections.items()]
         waivers = [_read_waiver(value, ("waive", at), sections, diagnostics) for at, value in enumerate(listed)]
         if not diagnostics.problems:
             return Policy(list(filter(None, rules)), list(filter(None, waivers)), diagnostics.source_map)
@@ -97,11 +100,12 @@ def _read_text(file: Path) -> str:
         raise ConfigError(Problem("E103", f"{file} cannot be read: {error.strerror}", file=str(file))) from None
 
 
-def _read_rule(name: str, value: Mapping[str, Any], diagnostics: Diagnostics) -> Rule | None:
+def _read_rule(name: str, value: Mapping[str, Any], config: Config, diagnostics: Diagnostics) -> Rule | None:
     spec = structs.convert(value, RuleSpec, ("rule", name), diagnostics)
     if spec is None:
         return None
-    environment = Environment(variables=frozenset({spec.subject, "bus"}))
+    variables = frozenset({spec.subject, "bus"})
+    environment = Environment(zone=bus_time_zone(config), variables=variables, format=ConfigFormat(config.format))
     when = _compile(environment, spec.when, ("rule", name, "when"), diagnostics)
     check = _compile(environment, spec.check, ("rule", name, "check"), diagnostics)
     return None if when is None or check is None else Rule(name, spec, when, check)

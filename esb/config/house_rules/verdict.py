@@ -35,7 +35,7 @@ def check_rules(config: Config, now: float) -> Verdict:
     if not has_policy(config):
         return Verdict()
     try:
-        policy = read_policy(config.folder)
+        policy = read_policy(config)
     except ConfigError as error:
         return Verdict(error.problems)
     today = datetime.fromtimestamp(now, bus_time_zone(config)).date()
@@ -53,7 +53,7 @@ def require_no_new_breach(config: Config, before: Config | None) -> None:
     the check of a start, which nobody may be watching."""
     if not has_policy(config) or (before is not None and before.stable_hash == config.stable_hash):
         return
-    policy = read_policy(config.folder)
+    policy = read_policy(config)
     known = {(waiver.rule, waiver.at) for waiver in policy.waivers}
     known |= set(() if before is None else _find_breaches(before, policy))
     found = [problem for key, problem in _find_breaches(config, policy).items() if key not in known]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from esb.config.model import BATCH_FORMS, BatchSpec, Config, Place, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
@@ -32,7 +34,7 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
         hint = f"write at most {MAX_WAIT_S}s, or use a gather step in the route"
         context.report_invalid((*here, "wait"), f"wait is too long: {found.wait}", hint)
     if found is not None:
-        _check_counter(context, found, here)
+        found = _with_counter(context, found, here)
     if found is None or found.form in BATCH_FORMS:
         return found
     forms = [*BATCH_FORMS, *context.components.envelope_formats()]
@@ -43,16 +45,20 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
     return found
 
 
-def _check_counter(context: ParseContext, batch: BatchSpec, place: Place) -> None:
+def _with_counter(context: ParseContext, batch: BatchSpec, place: Place) -> BatchSpec:
+    """The batch with the default of `counter` in this format. Reports a counter that has no use."""
     has_numbers = batch.form not in BATCH_FORMS and context.components.has_numbering(batch.form)
     if batch.counter and not has_numbers:
         context.report_invalid((*place, "counter"), f'a batch as "{batch.form}" has no control number', "leave it out")
     elif batch.counter is None and has_numbers:
+        if context.components.format.applies("counted_control_numbers"):
+            return replace(batch, counter=True)
         message = (
             f"{message_prefix(place)}a batch of interchanges that have references gets a hash as its control number: "
             "these do not ascend, and may repeat"
         )
         context.diagnostics.warn(place, "W800", message, "add counter = true, or counter = false to keep them")
+    return batch
 
 
 def check_batches(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:

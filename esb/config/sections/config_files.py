@@ -6,7 +6,7 @@ import hashlib
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from esb.config.model import Place
 from esb.config.sections.environments import Overlay, current_environment, missing_overlay_error, overlay_path
@@ -40,7 +40,7 @@ def describe_wrong_format(version: Any) -> str:
     return f"this esb reads the formats {' and '.join(map(str, FORMATS))}, not {version}"
 
 
-def is_format(version: Any) -> bool:
+def is_format(version: Any) -> TypeGuard[int]:
     """Whether a value of `esb` is a format that this version reads."""
     return type(version) is int and version in FORMATS
 

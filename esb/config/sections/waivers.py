@@ -13,6 +13,8 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem
 
 _WARNING: Final = re.compile(r"W\d{3}")
+MESSAGE_WARNING: Final = "W480"
+"""The warning that only a message in a bus of format 1 raises, so `esb check` cannot tell whether it exists."""
 _WAIVER_HINT: Final = 'write code = "W302", at = "target.NAME", reason = "why", until = 2030-12-31'
 
 
@@ -59,10 +61,15 @@ def apply_waivers(problems: Sequence[Problem], config: Config, today: date) -> W
         elif covered:
             left = [problem for problem in left if problem not in covered]
             waived += [problem for problem in covered if problem not in waived]
-        elif whole:
+        elif whole and not (waiver.code == MESSAGE_WARNING and config.format == 1):
             message = f"there is no warning {waiver.code} at {waiver.at}"
             left.append(_warning(config, waiver, "W330", message, "remove the waiver"))
     return WaiverResult(left, waived)
+
+
+def is_waived(problem: Problem, config: Config, today: date) -> bool:
+    """Whether a waiver covers the warning on this day."""
+    return any(waiver.until >= today and _matches(problem, waiver) for waiver in config.waivers)
 
 
 def _matches(problem: Problem, waiver: Waiver) -> bool:

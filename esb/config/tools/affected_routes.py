@@ -42,6 +42,11 @@ def routes_reaching(config: Config, target: str) -> set[str]:
     return {name for name in config.routes if ("target", target) in _reachable_places(config, name, set())}
 
 
+def places_of_route(config: Config, name: str) -> set[Place]:
+    """The places that a route uses, also through other routes."""
+    return set(_reachable_places(config, name, set()))
+
+
 def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
     """For each target the routes whose messages can reach it, also through other routes."""
     found: dict[str, set[str]] = {}
@@ -91,7 +96,7 @@ def list_connections(config: Config, routes: Iterable[str]) -> set[tuple[str, st
 def _shared_settings(config: Config) -> Any:
     """The settings that can influence every route, such as the variables that expressions use."""
     bus = config.bus
-    values = config.var, config.namespaces, config.lookups, config.decisions, config.holiday_files
+    values = config.format, config.var, config.namespaces, config.lookups, config.decisions, config.holiday_files
     return *values, config.defaults, bus.name, bus.time_zone, bus.budget, config.stopped_routes, config.absent_targets
 
 

@@ -10,8 +10,8 @@ from msgspec.structs import fields, replace
 from esb.config.model import ComponentSpec, Config, SourceSpec, TargetSpec
 from esb.errors import Problem
 
-NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow")
-"""Keys of `[bus]` that can change without a restart: the next start, canary trial or draft uses them."""
+NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times")
+"""Keys of `[bus]` that can change without a restart: the next start, canary trial, draft or command uses them."""
 
 
 def find_restart_problems(before: Config, after: Config, moved: Mapping[str, str]) -> list[Problem]:
@@ -64,7 +64,8 @@ def _shared_inputs(config: Config, spec: ComponentSpec) -> Any:
     any of them."""
     login = config.auth.get(getattr(spec, "auth", None) or "")
     contracts = "" if spec.component.check_files is None else config.contracts_hash
-    shared = config.secrets, config.namespaces, contracts, None if login is None else replace(login, place=())
+    login = None if login is None else replace(login, place=())
+    shared = config.format, config.secrets, config.namespaces, contracts, login
     if spec.component.trusted:
         return shared
     maps = {name: item.fields for name, item in config.maps.items()}

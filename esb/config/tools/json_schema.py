@@ -26,6 +26,7 @@ from esb.config.sections.lookups import LookupOptions
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.tools.reference import read_words
+from esb.message.config_format import FORMATS
 from esb.message.topic_names import TOPIC_NAME
 from esb.plugin import option_types as units
 from esb.plugin.interfaces import Component
@@ -74,7 +75,7 @@ def build_schema(registry: Registry) -> Schema:
     descriptions = read_words()["top"]
     schemes = "|".join((*BUILT_IN_SCHEMES, *registry.secret_readers))
     properties: Schema = {
-        "esb": {"const": 1, "description": descriptions["esb"]["about"]},
+        "esb": {"enum": list(FORMATS), "description": descriptions["esb"]["about"]},
         "include": {**_one_or_list(_TEXT), "description": descriptions["include"]["about"]},
         "bus": {**type_schema(model.BusSettings), "description": "settings of the whole bus; main file only"},
         "defaults": type_schema(model.Defaults),

@@ -111,7 +111,8 @@ SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
      "A route with parameters, for several similar routes: [templates](../tasks/templates.md)."),
     ("template.params", "An item of `params`", model.TemplateParameter,
      "`${name}` in a text of the template is replaced by the value."),
-    ("waive", "`[[waive]]`", None, "Accepts a warning of `esb check` until a date."),
+    ("waive", "`[[waive]]`", None,
+     "Accepts a warning of `esb check`, or [W480](errors/W480.md) in the status, until a date."),
 )  # fmt: skip
 """Section of words.toml, title, the Struct with the types and defaults, introduction."""
 _KINDS: Final = {

@@ -15,6 +15,7 @@ from esb.config.contracts.waivers import Waiver
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.errors import Closing, counted
+from esb.message.config_format import describe_difference
 from esb.message.ids import new_uid
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
@@ -101,6 +102,10 @@ def _explain(
     for handed in result.inner:
         writer.lines.append(_made_line(result, handed))
     writer.lines += outcomes.lines()
+    writer.lines += [
+        ExplainLine("format", "another result with esb = 2", mask.text(describe_difference(*shown)))
+        for shown in result.differences
+    ]
     parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'part')}"
     parts_made = "" if not outcomes.count else f"{parts} made: " if result.reason else parts
     targets = outcomes.targets.union(*(_targets(item) for item in result.with_inner()))

@@ -16,6 +16,7 @@ from esb.config.loader import load
 from esb.config.locations import restore_config
 from esb.config.model import Config, RouteSpec
 from esb.errors import ConfigError, Invalid, MessageError, describe
+from esb.message.config_format import noting_differences_apart
 from esb.plugin.interfaces import Codec
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import Answer
@@ -45,7 +46,7 @@ class ReplanResult(Struct, frozen=True):
     `state` is "refused" when the sender would get an error, with the HTTP status in `reason`. `inner`: the parts of a
     split message, the messages for other routes, and copies that steps send aside (`tapped`). `cut`: there are more
     parts than were planned. `unread` is the stored message when planning did not need its file; `body` is empty
-    then."""
+    then. `differences` are those between the formats that the message has shown, each with its place."""
 
     route: str
     state: str
@@ -61,6 +62,7 @@ class ReplanResult(Struct, frozen=True):
     tapped: bool = False
     missed_rows: Sequence[MissedRow] = ()
     unread: OpenMessage | None = None
+    differences: Sequence[tuple[str, str]] = ()
 
     def content(self, delivery: NewDelivery | None = None) -> bytes:
         """The bytes of a delivery, or of the message itself. Raises BodyDamaged and OSError."""
@@ -112,8 +114,9 @@ class Replanner:
 
         Raises KeyError for a route that the configuration does not have or that this machine cannot run, and for a part
         or an aggregated message that this configuration does not make. Raises BodyDamaged and OSError."""
-        with noting_missed_rows() as missed:
-            return replace(self._plan(row, listener, each), missed_rows=missed)
+        with noting_missed_rows() as missed, noting_differences_apart() as shown:
+            result = self._plan(row, listener, each)
+        return replace(result, missed_rows=missed, differences=tuple(shown))
 
     def _plan(
         self, row: OpenMessage, listener: PlanListener | None, each: Callable[[ReplanResult], bool] | None

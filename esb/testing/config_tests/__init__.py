@@ -43,7 +43,8 @@ class Result(Struct, frozen=True):
     explained: Explanation | None = None
     """The routing decisions for the message of a failed test."""
     notes: tuple[str, ...] = ()
-    """Findings that did not end the message, such as a path of `remove` that reached nothing."""
+    """Findings that did not end the message, such as a path of `remove` that reached nothing, and results
+    that format 2 would change."""
 
     @property
     def passed(self) -> bool:
@@ -116,7 +117,7 @@ async def _run_test(
         prefix = "" if isinstance(error, ConfigError) else f"{getattr(error, 'code', 'given')} "
         return Result(spec.name, spec.route, (f"{prefix}{error}",))
     explained = await _explain_test(config, registry, spec) if failures else None
-    return Result(spec.name, spec.route, tuple(failures), explained, tuple(outcome.notes))
+    return Result(spec.name, spec.route, tuple(failures), explained, (*outcome.notes, *outcome.differences))
 
 
 async def dry_run_message(config: Config, registry: Registry, spec: TestSpec, body: bytes) -> MessageOutcome:

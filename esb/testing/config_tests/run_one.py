@@ -13,6 +13,7 @@ from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.errors import Conflict, Invalid
 from esb.plugin.interfaces import Accepted, Reply
 from esb.plugin.option_types import Duration
+from esb.runtime.format_notes import format_reason
 from esb.store.counters import numbers
 from esb.store.operator.message_queries import DeliveryRow, Journey, MessageRow
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
@@ -33,6 +34,8 @@ class MessageOutcome(Struct, frozen=True, kw_only=True):
     """The time that passed on the virtual clock."""
     held: Sequence[MessageRow] = ()
     """In a dry run: the quarantined, parked and dead messages, the first part first."""
+    differences: Sequence[str] = ()
+    """A sentence for each line at which format 2 would have given the message another result."""
 
     @property
     def cases(self) -> list[str]:
@@ -78,6 +81,7 @@ async def run_test(harness: Harness, spec: TestSpec, body: bytes) -> MessageOutc
         await harness.settled()
         if earlier.done() and not isinstance(earlier.exception(), Invalid):
             earlier.result()
+    harness.bus.format_notes.clear()
     start = harness.clock.now()
     limit = float(Duration.parse(spec.expect.get("within", f"{MAX_VIRTUAL_S}s")))
 
@@ -135,4 +139,5 @@ async def _collect_outcome(
         journey=journey,
         is_finished=is_finished,
         seconds=seconds,
+        differences=[format_reason(harness.bus.config, item) for _, item in harness.bus.format_notes.list_open()],
     )

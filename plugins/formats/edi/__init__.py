@@ -147,7 +147,8 @@ def esb_steps() -> list[Component[Any]]:
             trusted=True,
             sample=Sample(body=_EDIFACT),
             warnings=_warn_of_hash,
-            example='do = [{ acknowledge = "contrl", counter = true }]',
+            defaults_in_format_1={"counter": None},
+            example='do = [{ acknowledge = "contrl" }]',
         )
     ]
 
