@@ -113,8 +113,8 @@ class TypeChecker:
             case Ternary():
                 return self._ternary(node)
             case ListLiteral(items=items):
-                optional = self._optional_places(items, node.optional)
-                return replace(node, items=self._check_items(items, node.optional), optional=optional, type="list")
+                items = tuple(self._item(item, place in node.optional) for place, item in enumerate(items))
+                return replace(node, items=items, optional=self._optional_places(items, node.optional), type="list")
             case MapLiteral():
                 return self._map(node)
             case Macro():
@@ -327,10 +327,11 @@ class TypeChecker:
 
     # -- lists, maps, macros
 
-    def _check_items(self, items: tuple[Any, ...], optional: tuple[int, ...]) -> tuple[Any, ...]:
-        made = tuple(self.check(item) for item in items)
-        for place in optional:
-            self._require_optional(made[place])
+    def _item(self, node: Any, is_optional: bool) -> Any:
+        """Checks an item of a list, or the value of an entry. `is_optional`: it is written with `?`."""
+        made = self.check(node)
+        if is_optional:
+            self._require_optional(made := as_optional(made))
         return made
 
     def _optional_places(self, values: tuple[Any, ...], optional: tuple[int, ...]) -> tuple[int, ...]:
@@ -346,13 +347,14 @@ class TypeChecker:
             )
 
     def _map(self, node: MapLiteral) -> Any:
-        entries = tuple((self.check(key), self.check(value)) for key, value in node.entries)
+        entries = tuple(
+            (self.check(key), self._item(value, place in node.optional))
+            for place, (key, value) in enumerate(node.entries)
+        )
         for key, _ in entries:
             if key.type not in ("string", "int", "uint", "bool", "dyn"):
                 found = signatures.describe_type(key.type)
                 self.add_finding(key, "E224", f"a key is a text, a whole number, true or false, not {found}")
-        for place in node.optional:
-            self._require_optional(entries[place][1])
         optional = self._optional_places(tuple(value for _, value in entries), node.optional)
         return replace(node, entries=entries, optional=optional, type="map")
 

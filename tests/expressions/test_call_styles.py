@@ -50,6 +50,8 @@ def test_a_loop_is_the_same_in_both_styles(name: str) -> None:
         ("body.Order.Absent.default('none')", "none"),
         ("[body.Order.Absent.has(), body.Order.Total.has()]", [False, True]),
         ("{'a': body.Order.Absent.optional()}", {}),
+        ("[body.Order.Absent.optional(), ?[].first(), ?[1].last()]", [1]),
+        ("{?'a': [].first()}", {}),
         ("'a1'.extractAll('[0-9]')", ["1"]),
         ("'a.'.replace('.', '')", "a"),
     ],
