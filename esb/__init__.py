@@ -63,7 +63,7 @@ from esb.message.schemas import Schema
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
-from esb.message.value_rules import has_no_value
+from esb.message.value_rules import has_no_value, key_of
 from esb.message.xml_doctype import split_doctype
 from esb.message.xml_order import ElementOrder
 from esb.message.xml_threads import prepare_lxml
@@ -323,6 +323,7 @@ __all__ = [
     "install_hint",
     "instead",
     "is_secret",
+    "key_of",
     "key_text",
     "lazy_peer",
     "levels_of",

@@ -6,7 +6,6 @@ An ambiguous value is an error, never a guess.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
@@ -149,24 +148,3 @@ def is_gtin(value: Any) -> bool:
     if not (digits.isascii() and digits.isdigit()) or len(digits) not in (8, 12, 13, 14):
         return False
     return sum(int(digit) * (1 + 2 * (place % 2)) for place, digit in enumerate(reversed(digits))) % 10 == 0
-
-
-class UnknownCode(UnreadableValue):
-    """`translate()` got a code that its map does not have, and no default."""
-
-    code = "M391"
-
-
-_MISSING: Final = object()
-
-
-def translate(value: Any, codes: Any, other: Any = _MISSING) -> Any:
-    """`translate(code, {"D": "DE"}, other)`: the value of a code in the map, else `other`. Without `other` an error."""
-    if not isinstance(codes, Mapping):
-        raise TypeMismatch("translate()", codes, argument=1)
-    if type(value) not in (str, int):
-        raise TypeMismatch("translate()", value)
-    found = codes.get(value, other)
-    if found is _MISSING:
-        raise UnknownCode(str(value), f"is no code of the map; it has {', '.join(map(str, codes))[:120]}")
-    return found

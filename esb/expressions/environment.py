@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.expressions import collection_functions, encoding_functions, number_functions, text_parts
 from esb.expressions.calendar_functions import Holidays, no_holidays
 from esb.expressions.case_list import Cases
-from esb.expressions.functions import STANDARD, Function, plugin_functions
+from esb.expressions.functions import STANDARD, Function, key_functions, plugin_functions
 from esb.expressions.lexer import syntax_error
 from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import Program
@@ -74,6 +74,7 @@ class Environment:
             **SHIPPED_FUNCTIONS,
             "hmac": encoding_functions.Signer(secrets).declaration(),
             **time_functions(zone, self.format, holidays),
+            **key_functions(self.format),
             **plugin_functions(functions),
         }
         self._times = TimeChecks(zone, self.format, holidays, self.functions)

@@ -16,9 +16,11 @@ from esb.expressions import format_function as formats
 from esb.expressions import list_functions as lists
 from esb.expressions import pattern_functions as patterns
 from esb.expressions import text_functions as texts
+from esb.expressions.key_functions import KeyFunctions
 from esb.expressions.operators import MAX_LENGTH, Meter, TypeMismatch, checked_int, exact_decimals
 from esb.expressions.value_lists import sort_by_in_format_1
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
+from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, operand_text
 from esb.message.ids import derived_uid
 
@@ -217,6 +219,17 @@ _CONVERSIONS: Final = {
     "bool": (conversions.to_bool, "string|bool"),
     "duration": (conversions.to_duration, "string|int|duration"),
 }
+
+
+def key_functions(format: ConfigFormat) -> dict[str, Function]:
+    """The functions that compare values by their keys, with the rules of this format."""
+    keys = KeyFunctions(format)
+    return {
+        "groupBy": _of_list("groupBy", keys.group_by, "list bool", "map", has_key=True),
+        "translate": Function("translate", keys.translate, ("dyn", "map", "dyn"), "dyn", 2, wants_scope=True),
+    }
+
+
 _STANDARD_FUNCTIONS: Final = [
     *(Function(name, call, (takes,), name) for name, (call, takes) in _CONVERSIONS.items()),
     Function(
@@ -278,7 +291,6 @@ _STANDARD_FUNCTIONS: Final = [
     ),
     _of_list("sort", lists.sort, "list", "list"),
     _of_list("sortBy", sort_by_in_format_1, "list bool", "list", has_key=True),
-    _of_list("groupBy", lists.group_by, "list bool", "map", has_key=True),
     _of_list("distinct", lists.distinct, "list", "list"),
     _of_list("flatten", lists.flatten, "list int", "list", min_arguments=1),
     _of_list("slice", lists.slice_of, "list int int", "list"),
@@ -296,7 +308,7 @@ _STANDARD_FUNCTIONS: Final = [
     Function("isMod97", cleansing.is_mod97, ("string",), "bool"),
     Function("isLuhn", cleansing.is_luhn, ("string",), "bool"),
     Function("isGtin", cleansing.is_gtin, ("string",), "bool"),
-    Function("translate", cleansing.translate, ("string|int", "map", "dyn"), "dyn", 2),
+    *key_functions(ConfigFormat()).values(),
 ]
 STANDARD: Final[Mapping[str, Function]] = {function.name: function for function in _STANDARD_FUNCTIONS}
 

@@ -109,22 +109,7 @@ def _two_orders(function: str, as_numbers: str) -> ExpressionError:
     return ExpressionError(f"{message}; write {as_numbers}, or list.sortBy(x, string(...)) for texts", code="M770")
 
 
-def group_by(_scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: bool) -> dict[Any, list[Any]]:
-    """`list.groupBy(x, x.field)`: a map from each key to its items, in the order of the list."""
-    meter.charge(len(pairs))
-    groups: dict[Any, list[Any]] = {}
-    for written, item in pairs:
-        key = element_text(written)
-        key = to_decimal(key) if isinstance(key, float) else key
-        if not isinstance(key, (str, int, Decimal)):
-            message = f"the key of groupBy() is a text, a number, true or false, not {describe_value(key)}"
-            raise ExpressionError(message, code="M254")
-        _refuse_colliding(groups, key)
-        groups.setdefault(key, []).append(item)
-    return groups
-
-
-def _refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:
+def refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:
     if key in entries and find(entries, key) is ABSENT:
         raise ExpressionError("a map cannot have both 1 and true, or 0 and false, as keys", code="M258")
 
@@ -199,5 +184,5 @@ def merge(meter: Meter, first: Any, second: Any) -> dict[Any, Any]:
             raise TypeMismatch("merge()", value, argument=place)
     meter.charge(len(first) + len(second))
     for key in second:
-        _refuse_colliding(first, key)
+        refuse_colliding(first, key)
     return {**first, **second}

@@ -19,6 +19,7 @@ from esb.expressions.values import (
     NUMBERS,
     UINT_MAX,
     DoubleLiteral,
+    KeyedMap,
     Optional,
     Uint,
     describe_value,
@@ -299,7 +300,7 @@ ABSENT: Final = object()
 
 def find(container: Mapping[Any, Any], key: Any) -> Any:
     """Returns the value of a key, or ABSENT. Equal numbers of different types are the same key; true is not 1."""
-    if type(key) is str:
+    if type(key) is str or type(container) is KeyedMap:
         return container.get(key, ABSENT)
     if not isinstance(key, (bool, int, float, Decimal)) or key not in container:
         return ABSENT

@@ -8,7 +8,7 @@ from typing import Any, Final, NoReturn
 
 from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
-from esb.expressions.values import NONE, Optional, describe_value
+from esb.expressions.values import NONE, KeyedMap, Optional, describe_value
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute
 from esb.message.positions import numbered_parts
 from esb.message.tree_rules import TREE_RULES
@@ -39,7 +39,7 @@ def get_item(operand: Any, key: Any) -> Any:
     if isinstance(operand, Mapping):
         if type(key) is str and hasattr(operand, "__missing__"):
             return operand[key]
-        if not isinstance(key, (str, bool, int, float, Decimal)):
+        if not isinstance(key, (str, bool, int, float, Decimal)) and type(operand) is not KeyedMap:
             raise TypeMismatch("[]", key)
         found = find(operand, key)
         if found is ABSENT:

@@ -14,6 +14,7 @@ from esb.expressions import operator_types as signatures
 from esb.expressions.call_rules import as_optional, call_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
+from esb.expressions.key_functions import or_null, with_optional_key
 from esb.expressions.loop_index import index_findings
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
@@ -211,6 +212,8 @@ class TypeChecker:
         if known is not None and known.has_key:
             return self._call_with_key(node, known)
         function, given = self._resolve_function(node)
+        if function is not None and self.format.applies("no value in tables"):
+            given = with_optional_key(function.name, function.call, given)
         arguments = tuple(self.check(argument) for argument in given)
         if function is None:
             return replace(node, operand=None, arguments=arguments)
@@ -230,6 +233,8 @@ class TypeChecker:
             self.add_finding(node, "E223", f"{node.name} is not written like this", usage(function))
             return node
         operand, variable, key = given
+        if function.name == "groupBy" and self.format.applies("no value in tables"):
+            key = or_null(key)
         span: dict[str, Any] = {"start": node.start, "end": node.end}
         pair = ListLiteral(items=(key, variable), **span)
         pairs = Macro(name="map", operand=operand, variables=(variable.name,), arguments=(pair,), **span)

@@ -8,6 +8,8 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final, TypeGuard
 
+from esb.message.value_rules import key_of
+
 INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1
 UINT_MAX: Final = 2**64 - 1
@@ -326,3 +328,30 @@ def describe_value(value: Any) -> str:
     """Describes the type of a value in words."""
     name = type_name(value)
     return TYPE_DESCRIPTIONS.get(name, name)
+
+
+class KeyedMap(dict[Any, Any]):
+    """A map whose entries are found by any spelling of their keys."""
+
+    __slots__ = ("_decimal_mark", "_names")
+
+    def __init__(self, decimal_mark: str = "") -> None:
+        self._decimal_mark = decimal_mark
+        self._names: dict[str, Any] = {}
+
+    def add(self, key: str, name: Any, value: Any) -> None:
+        """Adds an entry. `key` is the key of its name, and takes its place where Python equates 1 and true."""
+        self._names[key] = name = key if super().__contains__(name) else name
+        self[name] = value
+
+    def __missing__(self, name: Any) -> Any:
+        if name not in self:
+            raise KeyError(name)
+        return self.get(name)
+
+    def __contains__(self, name: Any) -> bool:
+        return key_of(name, self._decimal_mark) in self._names
+
+    def get(self, name: Any, default: Any = None, /) -> Any:
+        key = key_of(name, self._decimal_mark)
+        return super().get(self._names[key]) if key in self._names else default

@@ -67,6 +67,8 @@ class Acceptor:
         started = self._context.clock.now()
         try:
             acceptance = await self._preparer.prepare(message, started)
+            if acceptance.other_key is not None:
+                acceptance = await self._context.forwarding.with_stored_key(acceptance)
             return await self._committer.commit(message, acceptance, started)
         except EsbError as error:
             self._context.counters.refused(self._route, error.code)
@@ -171,6 +173,9 @@ class Acceptor:
     async def _accept_all(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         started = self._context.clock.now()
         prepared = await self._preparer.prepare_all(messages, started)
+        if self._context.forwarding.is_planned_first(self._route):
+            respell = self._context.forwarding.with_stored_key
+            prepared = [await respell(item) if isinstance(item, Acceptance) else item for item in prepared]
         results = await self._send_first(messages, prepared, started)
         return await self._committer.commit_all(messages, prepared, started) if results is None else results
 

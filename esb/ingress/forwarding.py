@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.errors import Busy
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult
+from esb.store.records import Acceptance
 
 
 class Forwarding(Protocol):
@@ -25,6 +26,10 @@ class Forwarding(Protocol):
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None, /) -> int | None:
         """The other worker that must accept a planned message, given its idempotency key."""
+        ...
+
+    async def with_stored_key(self, acceptance: Acceptance, /) -> Acceptance:
+        """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it."""
         ...
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming], /) -> Mapping[int, str]:
@@ -56,6 +61,10 @@ class NoForwarding:
     def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
         """None: this process."""
         return None
+
+    async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
+        """Unchanged: the one store finds both keys."""
+        return acceptance
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Mapping[int, str]:
         """None: there is no other store."""

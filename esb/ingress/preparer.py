@@ -299,6 +299,8 @@ class Preparer:
         return Acceptance(
             message=planned,
             key=plan.key,
+            other_key=plan.other_key,
+            is_by_value=item.planner.route.has_keys_by_value,
             sender_key=None if incoming.once == plan.key else incoming.once,
             source_id=incoming.source_id,
             payload=item.payload,

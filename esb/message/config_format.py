@@ -61,6 +61,37 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "No value", "`optional(body.note)` and `body.?note` for null or an empty text", "that value", "no field; none"
     ),
     # -- keys and tables
+    "keys of messages": Difference(
+        "Keys and tables",
+        '`once`, `order_by`, `partition_by`, `gather`, `resequence` or `keys` of 100, 100.0 and `" 100"`',
+        "three keys",
+        "one key",
+    ),
+    "no value in keys": Difference(
+        "Keys and tables",
+        "an empty or blank key of `once`, `gather`, `resequence` or `answers`; an absent key of `order_by` or `keys`",
+        "the empty key is used; the absent one is refused",
+        "the empty key is refused; the absent one counts as empty",
+    ),
+    "repeated content": Difference(
+        "Keys and tables", "a message with a known `once` key has 100.0 for 100", "a conflict", "a duplicate"
+    ),
+    "keys of tables": Difference(
+        "Keys and tables", '`lookup` or `translate` of the text `"1.50"`, for the code `1.5`', "not found", "found"
+    ),
+    "no value in tables": Difference(
+        "Keys and tables",
+        "null or an absent field in `lookup`, `enrich`, `translate`, `groupBy` or a decision table",
+        "refused in most places",
+        "the same as an empty text",
+    ),
+    "decision tables": Difference(
+        "Keys and tables",
+        'in a decision table: `"2000"` for `>= 1000`, 7 for `007`, `2026-12-31T10:00:00Z` for `<= 2026-12-31`',
+        "refused, matches, does not match",
+        "matches, does not match, matches",
+    ),
+    "keys of groupBy": Difference("Keys and tables", '`groupBy` of 100 and `"100"`', "two groups", "one group"),
     # -- days and times
     "day": Difference(
         "Days",

@@ -13,7 +13,9 @@ from esb.message.scalar_format import spell_moment
 
 _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 """A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
+_MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _MAX_KEY_EXPONENT: Final = 1000
+_MAX_USUAL_DECIMALS: Final = 6
 
 
 def has_no_value(value: Any) -> bool:
@@ -48,11 +50,35 @@ def key_of(value: Any, decimal_mark: str = "") -> str:
     return _key_of_tree(value, decimal_mark)
 
 
+def is_number_key(key: str) -> bool:
+    """Whether a key is that of a number, and not of a code such as `007`."""
+    return _NUMBER_KEY.fullmatch(key) is not None
+
+
+def usual_spellings(text: str) -> list[str]:
+    """A typed key, and the forms in which it is likely to be stored: `100.0` is also `100` and `100.00`."""
+    key = key_of(text)
+    others = [key.capitalize()] if key in ("true", "false") else []
+    if is_number_key(key):
+        whole, _, fraction = key.partition(".")
+        others = [f"{whole}.{fraction:0<{width}}" for width in range(len(fraction) + 1, _MAX_USUAL_DECIMALS + 1)]
+    return list(dict.fromkeys((text, key or text, *others)))
+
+
+def with_keys(tree: Any, decimal_mark: str = "") -> Any:
+    """A tree with the key of each value in its place, and without the fields that have no value."""
+    if isinstance(tree, dict):
+        return {str(name): key for name, item in tree.items() if (key := with_keys(item, decimal_mark))}
+    if isinstance(tree, (list, tuple)):
+        return [with_keys(item, decimal_mark) or "" for item in tree]
+    return key_of(tree, decimal_mark)
+
+
 def _key_of_text(text: str, decimal_mark: str) -> str:
     if text.isdigit() or text[:1].isalpha():
         return text
     has_comma = decimal_mark in (",", "?")
-    if has_comma and "." in text:
+    if has_comma and _MAY_BE_THOUSANDS.fullmatch(text):
         return text  # 1.000 may be a thousand here
     number = text.replace(",", ".") if has_comma else text
     return _key_of_number(Decimal(number)) if _NUMBER_KEY.fullmatch(number) else text
@@ -68,13 +94,18 @@ def _key_of_number(number: Decimal) -> str:
 
 
 def _key_of_tree(value: Any, decimal_mark: str) -> str:
-    """A list of one has the key of its item, since XML cannot tell them apart."""
-    if (text := element_text(value)) is not value:
-        return key_of(text, decimal_mark)
+    if not isinstance(value, (dict, list, tuple)):
+        return str(value)
+    keys = _keys_in(value, decimal_mark)
+    return keys if isinstance(keys, str) else json.dumps(keys, ensure_ascii=False, sort_keys=True)
+
+
+def _keys_in(value: Any, decimal_mark: str) -> Any:
+    """A list of one has the key of its item, since XML cannot tell them apart. Attributes of a text do not count."""
+    value = element_text(value)
     if isinstance(value, (list, tuple)):
-        keys = [key_of(item, decimal_mark) for item in value]
-        return keys[0] if len(keys) == 1 else json.dumps(keys, ensure_ascii=False)
-    if isinstance(value, dict):
-        fields = {str(name): key for name, item in value.items() if (key := key_of(item, decimal_mark))}
-        return json.dumps(fields, ensure_ascii=False, sort_keys=True)
-    return str(value)
+        keys = [_keys_in(item, decimal_mark) for item in value]
+        return keys[0] if len(keys) == 1 else keys if any(keys) else ""
+    if isinstance(value, dict) and not has_no_value(value):
+        return {str(name): key for name, item in value.items() if (key := _keys_in(item, decimal_mark))} or ""
+    return key_of(value, decimal_mark)

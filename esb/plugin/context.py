@@ -53,6 +53,16 @@ class Text(Protocol):
 
     def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
 
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        """The template as a key, by the rules of the configuration's format. In format 2 each placeholder is written
+        by `key_of`, and one without a value raises MessageError unless `required` is false. `Fold.key` should return
+        this object unchanged: it then also finds the groups that were opened in format 1."""
+        ...
+
+    def table_keys(self, message: Message, /) -> Sequence[Any]:
+        """The keys to look for in a lookup, the best one first."""
+        ...
+
 
 ValueWriter = Callable[[Any, Callable[[], str]], str]
 """Returns a value as it stands in a text. The second argument gives its unescaped text, and refuses null, lists and

@@ -64,7 +64,7 @@ class Answer(Struct, frozen=True, kw_only=True):
 
     `about` is the fingerprint of the request: equal requests have the same one. `to` is the id of the message that the
     reply is for, when that message is not on its way here. `taken`: the target accepted the request without a reply.
-    `unsure`: the target may have accepted it, although there is no reply.
+    `unsure`: the target may have accepted it, although there is no reply. `former_to` is the text of `to` in format 1.
     """
 
     status: int = 0
@@ -76,6 +76,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     to: str | None = None
     taken: bool = False
     unsure: bool = False
+    former_to: str | None = None
 
     @property
     def done(self) -> bool:

@@ -28,6 +28,7 @@ from esb.config.sections.unavailable import steps_before_delivery
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.body_reads import Read
+from esb.expressions.key_template import KeyTemplate
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
@@ -93,7 +94,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
 
     name: str
     steps: tuple[CompiledStep, ...]
-    order_by: TemplateProgram | None
+    order_by: KeyTemplate | None
     placeholders: tuple[Placeholder, ...]
     expires: float | None
     shadow_targets: Callable[[Mapping[str, str]], Sequence[str]] | None = None
@@ -141,9 +142,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     cases: tuple[CompiledCase, ...]
     always: tuple[RecipientItem, ...]
     router: Router
-    once: TemplateProgram | None
+    once: KeyTemplate | None
     """The idempotency key. Like `keys` it sees the message after the leading read and check steps."""
-    keys: Mapping[str, TemplateProgram]
+    keys: Mapping[str, KeyTemplate]
     """The business keys."""
     prefix_length: int
     """The number of leading read and check steps."""
@@ -167,12 +168,17 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     hide: tuple[str, ...] = ()
     """The configured names of fields that are never shown."""
     namespaces: Mapping[str, str] = {}
-    part_once: TemplateProgram | None = None
+    part_once: KeyTemplate | None = None
     """The idempotency key of each part, as the split makes it."""
-    part_keys: Mapping[str, TemplateProgram] = {}
+    part_keys: Mapping[str, KeyTemplate] = {}
     """The business keys of each part."""
     numberings: Mapping[str, Numbering] = {}
     """The formats with control numbers, by media type."""
+
+    @property
+    def has_keys_by_value(self) -> bool:
+        """Whether the route has an idempotency key by the rules of format 2."""
+        return self.once is not None and self.once.is_by_value
 
     @property
     def unwraps(self) -> bool:
@@ -251,8 +257,8 @@ class RouteCompiler:
         always = await self._compile_recipients(spec.to, place)
         split_at = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
         once_at = next((index for index, step in enumerate(steps) if not step.effect.is_leading), len(steps))
-        once = None if spec.once is None else self._environment.compile_template(spec.once)
-        keys = {name: self._environment.compile_template(text) for name, text in spec.keys.items()}
+        once = None if spec.once is None else self._compile_key(spec.once)
+        keys = {name: self._compile_key(text) for name, text in spec.keys.items()}
         reads_body = _mentions_body([spec.once or "", *spec.keys.values()])
         streaming = split_at is not None and _can_stream(steps, split_at) and not reads_body
         choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
@@ -267,8 +273,8 @@ class RouteCompiler:
             router=await self._compile_router(spec),
             once=once,
             keys=keys,
-            part_once=None if (text := part_once(spec)) is None else self._environment.compile_template(text),
-            part_keys={name: self._environment.compile_template(text) for name, text in part_keys(spec).items()},
+            part_once=None if (text := part_once(spec)) is None else self._compile_key(text),
+            part_keys={name: self._compile_key(text) for name, text in part_keys(spec).items()},
             prefix_length=once_at,
             split_index=split_at,
             stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),
@@ -363,7 +369,7 @@ class RouteCompiler:
         return CompiledTopic(
             name=name,
             about=f"for {', '.join(names)}" if names else "it has no subscribers",
-            partition_by=None if by is None else self._environment.compile_template(by),
+            partition_by=None if by is None else self._compile_key(by),
         )
 
     async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
@@ -372,7 +378,7 @@ class RouteCompiler:
             self._targets[spec.name] = CompiledTarget(
                 name=spec.name,
                 steps=await self._compile_steps(spec.do, f"target.{spec.name}"),
-                order_by=None if spec.order_by is None else self._environment.compile_template(spec.order_by),
+                order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
                 placeholders=self._placeholders(spec),
                 expires=spec.expires,
                 shadow_targets=self._shadow_chooser(spec),
@@ -408,10 +414,13 @@ class RouteCompiler:
         return CompiledTarget(
             name=name,
             steps=(),
-            order_by=None if spec.order_by is None else self._environment.compile_template(spec.order_by),
+            order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
             placeholders=self._placeholders(spec),
             expires=spec.expires,
         )
+
+    def _compile_key(self, text: str) -> KeyTemplate:
+        return KeyTemplate(self._environment.compile_template(text), self._environment.format)
 
     async def _compile_steps(
         self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()

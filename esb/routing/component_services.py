@@ -22,11 +22,13 @@ from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
 from esb.config.sections.lookups import expression_functions
-from esb.config.tables.decision import Decision, Rule, RuleIndex
+from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
+from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError, OptionError, Problem, Rejected, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
+from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.tree_access import refuse_repeated
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import operand_text
@@ -113,6 +115,16 @@ class ScopedText:
             return self._program.fill(scope)
         return fill_masked(self._program, scope, given, mask)
 
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        return self._key.fill(self._services.scope(message), required=required).as_text()
+
+    def table_keys(self, message: Message, /) -> Sequence[Any]:
+        return self._key.fill_for_table(self._services.scope(message))
+
+    @cached_property
+    def _key(self) -> KeyTemplate:
+        return KeyTemplate(self._program, self._services.format)
+
 
 class ScopedMapping:
     """A compiled map over a message."""
@@ -144,22 +156,23 @@ class ScopedDecision(DecisionTable):
     def __init__(self, decision: Decision, services: BusServices) -> None:
         self.name = decision.name
         self.every = decision.match == "all"
-        self._finder = RuleIndex(decision)
+        self._finder = RuleFinder(decision, services.format, services.zone)
         self._columns = tuple(decision.when)
         self._uses = services.row_counters[f"decision.{decision.name}"]
         self._when = [services.expression(text).program for text in decision.when.values()]
         self._services = services
+        self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
 
     def matching_rules(self, message: Message, /) -> Iterator[Rule]:
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
-        values = [operand_text(program.evaluate(scope)) for program in self._when]
+        values = [operand_text(self._evaluate(program, scope)) for program in self._when]
         if list in map(type, values):
             for at, (program, value) in enumerate(zip(self._when, values, strict=True)):
                 if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, at)):
                     refuse_repeated(scope, value, str(program.text), None)
         rule = None
-        for rule in self._finder.matching_rules(values):
+        for rule in self._finder.matching_rules(values, message.mark_of_codec()):
             self._uses.count(rule.text)
             yield rule
         if rule is None:
@@ -194,7 +207,8 @@ class BusServices(Services):
         self.format = ConfigFormat(config.format)
         self.row_counters: dict[str, RowCounter] = defaultdict(RowCounter)
         self._lookups = {
-            name: observe_lookup(lookup, self.row_counters[f"lookup.{name}"]) for name, lookup in config.lookups.items()
+            name: observe_lookup(lookup.with_format(self.format), self.row_counters[f"lookup.{name}"])
+            for name, lookup in config.lookups.items()
         }
         self._functions = functions = expression_functions(
             msgspec.structs.replace(config, lookups=self._lookups), registry

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, describe
 from esb.message.delivery_marks import REQUEST_ID_KEY, without_variables
-from esb.message.element_text import key_text
 from esb.message.ids import derived_uid
 from esb.message.masking import Mask
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
@@ -33,10 +32,9 @@ from esb.routing.compiled_route import (
 )
 from esb.routing.message_keys import (
     SPLIT_HINT,
-    content_digest,
     fill_business_keys,
-    fill_key,
-    fill_part_once,
+    fill_once,
+    fill_part_key,
     fill_present_keys,
 )
 from esb.routing.probe_mark import NOT_SENT, mark_headers
@@ -64,7 +62,6 @@ from esb.store.records import (
     NewBody,
     NewDelivery,
     NewMessage,
-    PartKey,
 )
 
 MAX_HOPS = 16
@@ -82,6 +79,8 @@ class Plan(Struct, frozen=True):
     message: NewMessage
     key: str | None = None
     version: Version | None = None
+    other_key: str | None = None
+    """The key in the other format of the configuration, if it differs there."""
 
 
 def _worst_state(states: Sequence[tuple[MessageState, str] | None]) -> tuple[MessageState, str] | None:
@@ -205,12 +204,14 @@ class Planner:
                 self._mask_refusal(message, refusal, context)
                 raise
             failed = self._record_failure(message, body, made, refusal, context)
-            return Plan(replace(failed, keys=context.keys), key, context.version)
+            return Plan(replace(failed, keys=context.keys), key, context.version, context.other_key)
         except PLUGIN_ERRORS as error:
             failed = self._record_failure(message, body, made, error, context)
-            return Plan(replace(failed, keys=context.keys), key, context.version)
+            return Plan(replace(failed, keys=context.keys), key, context.version, context.other_key)
         new = self._record(message, body, made, state, reason, context)
-        return Plan(replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version)
+        return Plan(
+            replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version, context.other_key
+        )
 
     def plan_part(
         self,
@@ -251,9 +252,7 @@ class Planner:
                 fields["keys"] = fill_present_keys(self.route.part_keys, self.scope(message))
                 raise
         if self.route.part_once is not None and PROBE_HEADER not in message.headers:
-            key = fill_part_once(self.route.part_once, self.scope(message))
-            payload = content_digest(message.body, message.raw)
-            fields["part_key"] = PartKey(key, payload, float(self.spec.once_for), self.spec.duplicate)
+            fields["part_key"] = fill_part_key(self.route.part_once, message, self.scope(message), self.spec)
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
@@ -383,7 +382,7 @@ class Planner:
         try:
             if self._leading_steps:
                 message = self._steps.run(self._leading_steps, [message], context)[0]
-            key, keys = self._compute_keys(message, once) if self._has_keys else (once, {})
+            key, keys = self._compute_keys(message, once, context) if self._has_keys else (once, {})
         except (PlanEnded, Invalid):
             if route.keys:
                 context.keys = fill_present_keys(route.keys, self.scope(context.failed_message or message))
@@ -409,13 +408,16 @@ class Planner:
         if context.listener is not None:
             context.listener.on_stopped(step, messages[0])
 
-    def _compute_keys(self, message: Message, once: str | None) -> tuple[str | None, BusinessKeys]:
+    def _compute_keys(
+        self, message: Message, once: str | None, context: PlanContext
+    ) -> tuple[str | None, BusinessKeys]:
         """The idempotency key and the business keys. A missing field in them is bad data."""
         scope = self.scope(message)
         route, hint = self.route, "" if self.route.split_index is None else SPLIT_HINT
         try:
-            key = once if route.once is None else key_text(fill_key("once", route.once, scope, hint))
-            return key, fill_business_keys(route.keys, scope, hint)
+            if route.once is not None:
+                once, context.other_key, _ = fill_once(route.once, scope, hint)
+            return once, fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 
@@ -521,8 +523,10 @@ class Planner:
         plan = planner.plan(entered, NewBody(data=data, size=len(data), media=media), made=made, may_refuse=False)
         if plan.key is None:
             return plan.message
-        spec = planner.spec
-        return replace(plan.message, once=plan.key, once_for=float(spec.once_for), duplicate=spec.duplicate)
+        spec, former = planner.spec, plan.other_key if planner.route.has_keys_by_value else None
+        return replace(
+            plan.message, once=plan.key, former_once=former, once_for=float(spec.once_for), duplicate=spec.duplicate
+        )
 
     def _record_failure(
         self, message: Message, body: NewBody, made: MessageOrigin, error: BaseException, context: PlanContext

@@ -9,8 +9,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.errors import Invalid, MessageError, NotReady, describe
+from esb.expressions.key_template import FilledKey
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, without_variables
-from esb.message.element_text import element_text, key_text
+from esb.message.element_text import element_text
 from esb.message.ids import derived_uid
 from esb.message.masking import Mask, searchable_text
 from esb.message.message import PROBE_HEADER, Copy, Headers, Message, MessageScope
@@ -131,7 +132,9 @@ class RecipientList:
         """Gives the deliveries from index `first` on one order key: they are the stops of one routing slip."""
         context.counters["slip:"] = number = context.counters.get("slip:", 0) + 1
         key = slip_key(uid, number)
-        context.deliveries[first:] = [replace(stop, order_key=key) for stop in context.deliveries[first:]]
+        context.deliveries[first:] = [
+            replace(stop, order_key=key, former_order_key=None) for stop in context.deliveries[first:]
+        ]
 
     def _choose(self, choice: CompiledChoice, message: Message, context: PlanContext) -> Sequence[CompiledRecipients]:
         """The allowed recipients that the message names. Only a slip may name one several times. Any other name is bad
@@ -177,7 +180,8 @@ class RecipientList:
             nr=number,
             body=body,
             due=message.accepted_at if message.due is None else message.due,
-            order_key=order_key,
+            order_key=None if order_key is None else order_key.text,
+            former_order_key=None if order_key is None else order_key.former,
             values=values,
             headers=None if message.headers is headers else message.headers,
             media=media,
@@ -269,12 +273,14 @@ class RecipientList:
             return copy.with_(body=mask.tree(copy.body), changed=True)
         return copy.with_(body=mask.body(searchable_text(copy.body)).encode())
 
-    def _placeholder_values(self, target: CompiledTarget, message: Message) -> tuple[Mapping[str, str], str | None]:
+    def _placeholder_values(
+        self, target: CompiledTarget, message: Message
+    ) -> tuple[Mapping[str, str], FilledKey | None]:
         scope = self._scope(message)
         try:
             values = {item.key: item.program.text_value(scope, item.quote) for item in target.placeholders}
-            key = None if target.order_by is None else key_text(target.order_by.fill(scope))
-            return values, None if target.has_default_order and not key else key
+            key = None if target.order_by is None else target.order_by.fill(scope, required=False)
+            return values, None if target.has_default_order and not (key and key.text) else key
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 

@@ -13,8 +13,7 @@ from msgspec import Struct
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
-from esb.expressions import TemplateProgram
-from esb.message.element_text import key_text
+from esb.expressions.key_template import KeyTemplate, former_text
 from esb.message.masking import Mask
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
@@ -196,6 +195,8 @@ class PlanContext(Struct):
     """The message as the step or the case got it that has failed last."""
     version: Version | None = None
     """The version that the first check of several versions has found."""
+    other_key: str | None = None
+    """The idempotency key in the other format of the configuration, if it differs there."""
 
     def note_version(self, version: Version) -> None:
         self.version = self.version or version
@@ -379,10 +380,10 @@ class StepRunner:
             return (getattr(error, "after", None) or message,)
         raise self.bad_data_error(error, outcome) from error
 
-    def fill_option(self, option: str, text: TemplateProgram, scope: MessageScope) -> str:
-        """The filled template of a configuration option. An error names the option."""
+    def fill_option(self, option: str, text: KeyTemplate, scope: MessageScope) -> str:
+        """The key that a configuration option gives. An error names the option."""
         try:
-            return key_text(text.fill(scope))
+            return text.fill(scope, required=False).text
         except MessageError as error:
             named = MessageError(f"{option}: {error}", code=error.code, place=error.place)
             raise self.bad_data_error(named, None) from error
@@ -477,5 +478,8 @@ def _separate_copies(result: Sequence[Any], context: PlanContext) -> Sequence[An
         elif not isinstance(aside, ReplyMark):
             context.copies.append(item)
         elif context.reply is None:
-            context.reply = Answer(status=aside.status, body=item.written(), media_type=item.media_type, to=aside.to)
+            to, former = None if aside.to is None else str(aside.to), former_text(aside.to)
+            context.reply = Answer(
+                status=aside.status, body=item.written(), media_type=item.media_type, to=to, former_to=former
+            )
     return continuing

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from esb.expressions import TemplateProgram
+from esb.expressions.key_template import KeyTemplate
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, Headers, Message
 from esb.message.topic_names import TOPIC_PREFIX
@@ -19,7 +19,7 @@ class CompiledTopic(Struct, frozen=True, kw_only=True):
 
     name: str
     about: str
-    partition_by: TemplateProgram | None = None
+    partition_by: KeyTemplate | None = None
 
 
 def build_event(

@@ -17,7 +17,7 @@ from esb.config.locations import read_companion_files
 from esb.config.model import Canary, Config
 from esb.config.tools.affected_routes import affected_routes
 from esb.errors import ConfigError, EsbError, Problem, StoreError
-from esb.expressions import TemplateProgram
+from esb.expressions.key_template import KeyTemplate
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
 from esb.routing.dry_run.replan import Replanner
@@ -148,8 +148,10 @@ async def prepare(
     return trial
 
 
-def _sticky(spec: Canary, services: BusServices) -> TemplateProgram | None:
-    return None if spec.sticky_by is None else services.environment.compile_template(spec.sticky_by)
+def _sticky(spec: Canary, services: BusServices) -> KeyTemplate | None:
+    if spec.sticky_by is None:
+        return None
+    return KeyTemplate(services.environment.compile_template(spec.sticky_by), services.format)
 
 
 async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:

@@ -18,8 +18,7 @@ from esb.clock import Clock
 from esb.config.model import Canary, Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
 from esb.errors import EsbError, describe
-from esb.expressions import TemplateProgram
-from esb.message.element_text import key_text
+from esb.expressions.key_template import KeyTemplate
 from esb.message.message import Message
 from esb.plugin.watchdog import Watchdog
 from esb.routing.dry_run.impact import ComparedMessage, RepliesMissing
@@ -71,7 +70,7 @@ class CanaryTrial:
     ends."""
 
     def __init__(
-        self, spec: Canary, configs: TrialConfigs, sticky: TemplateProgram | None, store: Store, clock: Clock,
+        self, spec: Canary, configs: TrialConfigs, sticky: KeyTemplate | None, store: Store, clock: Clock,
         watchdog: Watchdog,
     ) -> None:  # fmt: skip
         self.spec = spec
@@ -188,7 +187,7 @@ class CanaryTrial:
             scope = self._watchdog.guard(
                 f"route {message.route}", planner.key_scope if asks else planner.scope, message
             )
-            return _hash_position(key_text(self._sticky.fill(scope)))
+            return _hash_position(self._sticky.fill(scope).text)
         except (PlanEnded, *PLUGIN_ERRORS):
             return 1.0
 

@@ -8,6 +8,7 @@ from esb.config.model import Config, RouteSpec
 from esb.config.sections.part_keys import find_split, part_keys
 from esb.config.sections.topics import local_subscriptions, reached_routes, remote_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.message.config_format import ConfigFormat
 from esb.store.sqlite.body_files import BodyFiles
 from esb.store.subjects.family import Sources
 
@@ -30,6 +31,7 @@ def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
         subscribers={route.name for route, _ in (*local_subscriptions(config), *remote_subscriptions(config))},
         referring={name for name, route in routes.items() if _makes_references(config, route)},
         answering_by_place={name for name, target in config.targets.items() if target.batch and target.batch.each},
+        keys_by_value=ConfigFormat(config.format).applies("keys of messages"),
     )
 
 

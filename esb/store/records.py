@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -52,12 +52,16 @@ BusinessKeys = Mapping[str, str | list[str]]
 
 
 class PartKey(Struct, frozen=True):
-    """The idempotency key of a part, with the SHA-256 of its values."""
+    """The idempotency key of a part, with the SHA-256 of its values. `other_key` and `other_payload` give them in the
+    other format of the configuration, and `is_by_value` is true in format 2."""
 
     key: str
     payload: bytes
     lifetime_s: float
     duplicate: DuplicatePolicy
+    other_key: str | None = None
+    other_payload: Callable[[], bytes] = bytes
+    is_by_value: bool = False
 
 
 class SplitFile(Struct, frozen=True, kw_only=True):
@@ -102,6 +106,7 @@ class NewDelivery(Struct, frozen=True, kw_only=True):
     body: NewBody | None = None
     due: float = 0.0
     order_key: str | None = None
+    former_order_key: str | None = None  # its text in format 1, under which earlier deliveries may wait
     values: Mapping[str, str] = {}
     headers: Mapping[str, str] | None = None
     media: str = ""
@@ -147,6 +152,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     deliveries: Sequence[NewDelivery] = ()
     made_messages: Sequence[NewMessage] = ()
     once: str | None = None
+    former_once: str | None = None  # its text in format 1
     once_for: float = 7 * 86400.0
     answer: Answer | None = None
     duplicate: DuplicatePolicy = "answer"
@@ -175,10 +181,13 @@ the position after the commits."""
 class Acceptance(Struct, frozen=True, kw_only=True):
     """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
     `source_id` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals
-    a conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat."""
+    a conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat. `other_key` is the key in the other
+    format of the configuration, if it differs there; `is_by_value` is true in format 2."""
 
     message: NewMessage
     key: str | None = None
+    other_key: str | None = None
+    is_by_value: bool = False
     sender_key: str | None = None
     source_id: str | None = None
     payload: bytes = b""

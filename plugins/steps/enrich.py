@@ -32,7 +32,7 @@ class Lookup(Protocol):
 
     name: str
 
-    def find(self, key: Any, /) -> Any: ...
+    def find(self, key: Any, /, *, decimal_mark: str = ...) -> Any: ...
 
 
 class EnrichOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -59,15 +59,24 @@ class LookupEnrich:
 
     def apply(self, message: Message) -> Sequence[Message]:
         try:
-            found = self._lookup.find(self._key.fill(message))
+            found = self._find(message)
         except MissingField as error:
             found = value_for_missing(self._miss, error)
         return (message.with_fields([(self._into, found)], "enrich"),)
 
+    def _find(self, message: Message) -> Any:
+        keys, mark = self._key.table_keys(message), message.mark_of_codec()
+        try:
+            return self._lookup.find(keys[0], decimal_mark=mark)
+        except MissingField:
+            if len(keys) == 1:
+                raise
+        return self._lookup.find(keys[1], decimal_mark=mark)
+
     def explain_result(self, message: Message) -> str:
         """Says whether the key was found, for `esb explain`."""
         try:
-            self._lookup.find(self._key.fill(message))
+            self._find(message)
         except MissingField as error:
             return f"{error}: miss applies"
         return f"found in {self._lookup.name}"

@@ -24,7 +24,6 @@ from esb import (
     Template,
     Text,
     hook,
-    key_text,
 )
 
 SPLIT_PARTS = "split"
@@ -71,7 +70,7 @@ class Gather(Fold):
         self._when = when
 
     def key(self, message: Message) -> str:
-        return "" if self.of_parts else key_text(self._key.fill(message))
+        return "" if self.of_parts else self._key.key(message)
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
         if state is not None and "ended" in state:

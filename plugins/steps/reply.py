@@ -30,7 +30,7 @@ class Reply:
         self._key = key
 
     def apply(self, message: Message) -> Sequence[Message]:
-        reply_to = None if self._key is None else str(self._key.fill(message))
+        reply_to = None if self._key is None else self._key.key(message)
         return (message, self._build_reply(message).with_(aside=ReplyMark(self._status, reply_to)))
 
     def explain_result(self, message: Message) -> str:

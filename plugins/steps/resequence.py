@@ -20,7 +20,6 @@ from esb import (
     Template,
     Text,
     hook,
-    key_text,
 )
 
 MAX_RELEASED = 200
@@ -59,7 +58,7 @@ class Resequence(Fold):
         self._key = key
 
     def key(self, message: Message) -> str:
-        return key_text(self._key.fill(message))
+        return self._key.key(message)
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
         state = {"next": self._options.first, "wait": [], "gaps": []} if state is None else state

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_view import DeliveryDetails, MessageDetails, findable_by, show_message
+from esb.admin.messages.search_terms import finds_any_spelling
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import Forbidden, NotFound, parse_only_routes, parse_time
 from esb.admin.request_types import ExplainRequest, TraceRequest
@@ -84,7 +85,11 @@ async def _resolve_ids(control: ControlBus, request: TraceRequest) -> list[str]:
     if uids_here:
         return uids_here
     keyed = await control.access.query(
-        message_queries.messages, key=name, routes=parse_only_routes(request), limit=MAX_KEYED
+        message_queries.messages,
+        key=name,
+        any_spelling=finds_any_spelling(control),
+        routes=parse_only_routes(request),
+        limit=MAX_KEYED,
     )
     keyed = findable_by(control, keyed, name, request.get("actor", ""))
     if not keyed:

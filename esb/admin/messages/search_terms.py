@@ -11,7 +11,9 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.config.sections.part_keys import part_keys
+from esb.message.config_format import ConfigFormat
 from esb.message.ids import UID_PATTERN
+from esb.message.value_rules import usual_spellings
 from esb.store.encryption.columns import fold_key
 from esb.store.operator import message_keys
 from esb.store.operator.message_search import KeyMatch, KeyStart, Search
@@ -53,10 +55,16 @@ def _is_hidden(redactor: Redactor, route: str, name: str, value: str) -> bool:
     return redactor.redact_keys(route, {name: value})[name] != value
 
 
+def finds_any_spelling(control: ControlBus) -> bool:
+    """Whether a typed 100.0 finds the key 100."""
+    return ConfigFormat(control.config.format).applies("keys of messages")
+
+
 async def _find_whole_keys(control: ControlBus, query: str, redactor: Redactor) -> tuple[KeyMatch, ...]:
     keys = [
         (name, value)
-        for wanted, text in _list_readings(query)
+        for wanted, typed in _list_readings(query)
+        for text in (usual_spellings(typed) if finds_any_spelling(control) else [typed])
         for name, value in await control.query(message_keys.find_keys, text)
         if wanted in ("", fold_text(name)) and not _is_hidden(redactor, "", name, value)
     ]

@@ -105,9 +105,10 @@ def _owner_target(route: RouteSpec) -> TargetSpec:
 
 def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
     """The delivery that forwards a message to the node that owns its key. None when the message is there already or
-    needs no forwarding."""
-    row, name = arrival.row, arrival.name
-    if row.stage.startswith(OWNED_FOLD) or arrival.planner.route.steps[arrival.stop].step.of_parts:
+    needs no forwarding. A message whose key had another text in format 1 goes to the owner of that text first."""
+    row, is_forwarded = arrival.row, arrival.row.stage.startswith(OWNED_FOLD)
+    name = arrival.name if is_forwarded else arrival.former or arrival.name
+    if (is_forwarded and arrival.former is None) or arrival.planner.route.steps[arrival.stop].step.of_parts:
         return None
     sent = ForwardedState(
         step=name.step, made=row.made, caller=row.caller, source=dict(row.source), trace=row.trace,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.cluster.workers.other_positions import RepeatFinder
 from esb.cluster.workers.ownership import Ownership
@@ -17,6 +19,8 @@ from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError,
 from esb.ingress.forwarding import KnownOutcome
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply, Version
 from esb.store import Store
+from esb.store.outbox.idempotency import key_scope, stored_payload
+from esb.store.records import Acceptance
 from esb.store.sqlite.body_file import BodyFile, StoredBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
 
@@ -77,7 +81,19 @@ class StatusRequest(Struct, frozen=True, tag="whereabouts"):
     uid: str
 
 
-WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest
+class KeyRequest(Struct, frozen=True, tag="has_key"):
+    """Asks whether an idempotency key is stored."""
+
+    route: str
+    caller: str
+    key: str
+
+    async def answer(self, store: Store) -> bool:
+        name = (key_scope(self.route, self.caller), self.key)
+        return await store.write(partial(stored_payload, name=name)) is not None
+
+
+WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest | KeyRequest
 
 
 class MessageForwarding:
@@ -102,6 +118,22 @@ class MessageForwarding:
         """The other worker that must accept a planned message, given its idempotency key; None when this
         worker does."""
         return self._unless_own(self._ownership.owner_after_planning(route, message, key))
+
+    async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
+        """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it. The
+        same while that worker is away: the message may be a repeat, so it is refused until the worker is back."""
+        route, caller = acceptance.message.route, acceptance.message.caller
+        key, former = acceptance.key, acceptance.other_key
+        if key is None or former is None or not (acceptance.is_by_value and self.is_planned_first(route)):
+            return acceptance
+        owner, request = self._ownership.owner_of_key(route, caller, former), KeyRequest(route, caller, former)
+        if owner == self._ownership.owner_of_key(route, caller, key):
+            return acceptance
+        with suppress(Busy, StoreError):
+            is_own = owner == self._workers.number
+            if not await (request.answer(self._store) if is_own else self._workers.request(owner, request, bool)):
+                return acceptance
+        return replace(acceptance, key=former, other_key=None)
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Mapping[int, str]:
         """The uids of the messages with a position that another worker has stored, by their index."""

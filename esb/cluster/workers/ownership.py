@@ -62,9 +62,13 @@ class Ownership:
         """The owner of a planned message, given its idempotency key."""
         return self._by_key(route, message, key) if self.is_planned_first(route) else None
 
+    def owner_of_key(self, route: str, caller: str, key: str) -> int:
+        """The owner of an idempotency key in a route that belongs to no group."""
+        return key_owner(f"once {route} {caller} {key}", self._count)
+
     def _by_key(self, route: str, message: Incoming, key: str | None) -> int | None:
         if key is not None:
-            return key_owner(f"once {route} {message.caller} {key}", self._count)
+            return self.owner_of_key(route, message.caller, key)
         if message.source_id is None or message.position is not None:
             return None
         return source_message_owner(message.source_id, self._count)

@@ -12,6 +12,7 @@ from msgspec import Raw
 from esb.cluster.counter_owner import CounterCall, LocalOwner
 from esb.cluster.workers.message_forwarding import (
     AcceptRequest,
+    KeyRequest,
     OutcomeRequest,
     StatusRequest,
     WorkerRequest,
@@ -53,6 +54,8 @@ class RequestHandler:
                 return await self._wait_for_outcome(uid)
             case StatusRequest(uid):
                 return await self._store.sender_status(uid)
+            case KeyRequest() as asked:
+                return await asked.answer(self._store)
             case CounterCall(inner):
                 return await LocalOwner(self._store).request(inner)
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from esb.config.model import Place
 from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file
 from esb.config.sections.parse_context import ParseContext
-from esb.config.sections.table_warnings import warn_about_cells
+from esb.config.sections.table_warnings import warn_about_cells, warn_about_equal_keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
 from esb.message.csv_reader import CsvRecord
@@ -75,6 +75,8 @@ def read_case_file(context: ParseContext, value: Mapping[str, Any], place: Place
     if file is None or file.has_errors() or not _has_case_columns(context, file, place):
         return []
     warn_about_cells(file, ())
+    keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
+    warn_about_equal_keys(file, "key", keys, "with esb = 2 a message matches both rows")
     source = CaseFileSource(str(context.base_folder / file.name), context.base_folder, file)
     result: list[Mapping[str, Any]] = []
     for index, row in enumerate(file.rows):

@@ -97,6 +97,11 @@ class CsvFile:
         return self._decimal_mark
 
     @property
+    def mark_of_keys(self) -> str:
+        """The decimal mark for `key_of`. It is unclear in a file that declares none and may have a decimal comma."""
+        return self._decimal_mark or ("" if self._delimiter == "," or self._is_workbook else "?")
+
+    @property
     def is_workbook(self) -> bool:
         return self._is_workbook
 

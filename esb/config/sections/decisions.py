@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from esb.config.model import Place
 from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file
 from esb.config.sections.lookups import check_columns
-from esb.config.sections.table_warnings import warn_about_cells
+from esb.config.sections.table_warnings import warn_about_cells, warn_about_equal_keys
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule, find_gaps, find_unreachable
@@ -52,6 +52,10 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
         return None
     results = [column for column in file.columns if column not in options.when]
     warn_about_cells(file, results, is_only_result=len(results) == 1)
+    for at, column in enumerate(options.when):
+        listed = zip(file.rows, (rule.conditions[at].values for rule in rules), strict=True)
+        cells = [(row, name) for row, names in listed for name in sorted(item for item in names if type(item) is str)]
+        warn_about_equal_keys(file, column, cells, "the spelling of a message chooses between them")
     if len(rules) <= MAX_COMPARED_ROWS:
         _warn_about_gaps(file, rules, options)
     return Decision(name, options.when, options.match, tuple(rules))

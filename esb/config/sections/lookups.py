@@ -18,10 +18,11 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile, FileForm, read
 from esb.config.sections.logins import check_reference
 from esb.config.sections.table_warnings import warn_about_cells
 from esb.config.tables.csv_cells import CellType, Mark
-from esb.config.tables.lookup import Key, Lookup, lookup_function
+from esb.config.tables.lookup import Key, Lookup, index_spellings, lookup_function
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, message_prefix, suggest_name
 from esb.errors import DecodeError
+from esb.message.config_format import ConfigFormat
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.remote import Remote
@@ -132,7 +133,10 @@ def _build_lookup(file: CsvFile, name: str, options: LookupOptions, diagnostics:
     if not check_columns(file, wanted, diagnostics):
         return None
     rows = _index_rows(file, key, options)
-    return None if file.has_errors() else Lookup(name, key, rows, () if options.value else file.columns)
+    if file.has_errors():
+        return None
+    columns, spellings = () if options.value else file.columns, index_spellings(rows, file.mark_of_keys)
+    return Lookup(name, key, rows, columns, spellings=spellings, has_empty_key=not all(map(all, rows)))
 
 
 def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics) -> bool:
@@ -209,4 +213,5 @@ def check_columns(file: CsvFile, wanted: Mapping[Place, str], diagnostics: Diagn
 
 def expression_functions(config: Config, registry: Registry) -> dict[str, Callable[..., Any]]:
     """The functions that expressions of this configuration may call beside the standard ones."""
-    return {**registry.functions, "lookup": lookup_function(config.lookups)}
+    lookups = {name: lookup.with_format(ConfigFormat(config.format)) for name, lookup in config.lookups.items()}
+    return {**registry.functions, "lookup": lookup_function(lookups)}

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from esb.config.sections.csv_file import CsvFile
 from esb.message.csv_reader import CsvRecord
+from esb.message.value_rules import key_of
 
 _SCIENTIFIC: Final = re.compile(r"\s*-?\d([.,]\d+)?E\+\d{2,3}\s*")
 _ERROR: Final = re.compile(r"\s*#(N/A|NV|DIV/0!|REF!|BEZUG!|VALUE!|WERT!|NUM!|ZAHL!|NULL!|NAME\?|#{3,})\s*")
@@ -36,3 +37,14 @@ def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result:
 
 def _more(rows: Collection[CsvRecord]) -> str:
     return f" (here and in {len(rows) - 1} more)" if len(rows) > 1 else ""
+
+
+def warn_about_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvRecord, str]], effect: str) -> None:
+    """Warns of texts in a column that differ, and are one key: `1.1` and `1.10`."""
+    first: dict[str, tuple[CsvRecord, str]] = {}
+    for row, text in cells:
+        above, other = first.setdefault(key_of(text, file.mark_of_keys), (row, text))
+        if other != text and row is not above:
+            message = f'{column}: "{text}" is the same number as "{other}" in line {above.line}; {effect}'
+            hint = "write both alike, or put a letter before codes that are no numbers"
+            file.report_fault(row, file.columns.index(column), "W460", message, hint, severity="warning")

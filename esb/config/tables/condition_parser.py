@@ -13,6 +13,8 @@ from esb.config.tables.decision import Bound, Condition, type_name
 ParseNumber = Callable[[str], Decimal | None]
 """Returns None for a text that is not a number."""
 
+NO_VALUE_CELL: Final = "(empty)"
+
 _COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
 _COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
 _DASH_RANGE: Final = re.compile(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
@@ -24,7 +26,8 @@ _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "
 
 
 def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
-    """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`. Raises ValueError."""
+    """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
+    ValueError."""
     text = text.translate(_SIGNS).strip()
     if text in ("", "*"):
         return Condition()
@@ -45,6 +48,8 @@ def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
 
 def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
     """The values that a name stands for: its text, the number or boolean of it, and the items of a list `DE, AT`."""
+    if name.lower() == NO_VALUE_CELL:
+        return [name, ""]
     number, boolean = parse_number(name), find_boolean(name)
     if number is not None:
         return [name, number]

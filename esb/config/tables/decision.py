@@ -24,6 +24,8 @@ class Bound(Struct, frozen=True):
 
 
 _EMPTY_BOUND: Final = Bound("", False)
+NO_VALUE: Final = object()
+"""The value of a field that has none. It lies in no range."""
 
 
 class Condition(Struct, frozen=True):
@@ -49,10 +51,12 @@ class Condition(Struct, frozen=True):
     def holds(self, value: Any, name: str) -> bool:
         """Whether a value meets the condition. Raises MessageError when its type cannot be compared."""
         if self.is_range:
+            if value is NO_VALUE:
+                return False
             if self.values and isinstance(value, str) and not _NUMBER_TEXT.fullmatch(value):
                 return value in self.values
             return _is_between(value, self.low, self.high, name)
-        return not self.values or (_normalize(value) in self.values) is not self.negated
+        return not self.values or (normalize(value) in self.values) is not self.negated
 
     def covers(self, other: Condition) -> bool:
         """Whether every value that meets the other condition certainly meets this one."""
@@ -65,7 +69,7 @@ class Condition(Struct, frozen=True):
         return self.is_range and _bound_covers(other.low, self.low, 1) and _bound_covers(other.high, self.high, -1)
 
 
-def _normalize(value: Any) -> Any:
+def normalize(value: Any) -> Any:
     """A value in the form in which cells list it. Numbers equal numbers and texts equal texts: "07" is not 7."""
     if isinstance(value, bool):
         return "true" if value else "false"
@@ -92,6 +96,8 @@ def _is_between(value: Any, low: Bound | None, high: Bound | None, name: str) ->
         if isinstance(value, str) and _LOCAL_DATE.fullmatch(value) and _ISO_DATE.fullmatch(end.value):
             text = f"{name} is compared with {end.value}, but its value is not written as year-month-day"
             raise MessageError(f"{text}; write {name} = 'date(...)'", code="M353", place=name)
+        if isinstance(value, str) and not value:
+            return False
         order = (value > end.value) - (value < end.value)
         if order * sign < 0 or (order == 0 and not end.included):
             return False
@@ -158,7 +164,10 @@ class RuleIndex:
     def matching_rules(self, values: Sequence[Any]) -> Iterator[Rule]:
         """The rules whose conditions all hold, in the order of the file. `values` are the results of the `when`
         expressions. Raises MessageError."""
-        normalized = [_normalize(value) for value in values]
+        return self.match([normalize(value) for value in values], values)
+
+    def match(self, normalized: Sequence[Any], values: Sequence[Any]) -> Iterator[Rule]:
+        """Like `matching_rules`. Cells that list values get the `normalized` ones, and ranges get the `values`."""
         indexed, others = self._by_value.get(normalized[self._index_column], []), self._unindexed
         for rule, conditions in _merge_in_order(indexed, others) if indexed and others else indexed or others:
             for column, test in conditions:

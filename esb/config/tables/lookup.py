@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import date
 from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import ExpressionError, MessageError, MissingField
+from esb.expressions.key_functions import is_other_text
+from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
+from esb.message.value_rules import has_no_value, key_of
 
 Key = tuple[str, ...]
 _MISSING: Final = object()
+_UNBOUND: Final = ConfigFormat()
 
 
 def _ignore(key: Key) -> None:
@@ -30,52 +36,99 @@ class Lookup(Struct, frozen=True):
     """The fields of a row; none when a row is a single value."""
     on_hit: Callable[[Key], None] = _ignore
     on_miss: Callable[[Key], None] = _ignore
+    spellings: Mapping[Key, Sequence[Key]] = {}
+    """The result of `index_spellings` for the rows."""
+    has_empty_key: bool = False
+    format: ConfigFormat = _UNBOUND
 
-    def find(self, key: Any, default: Any = _MISSING) -> Any:
-        """The row for a key; a key of several columns is a list. Raises MissingField when there is no such row, and
-        MessageError for a value that cannot be a key."""
-        found = self.key_of(key)
-        row = self.rows.get(found, _MISSING)
-        if row is _MISSING:
+    def with_format(self, format: ConfigFormat) -> Lookup:
+        """The lookup that follows the rules of this format, unless it has a format already."""
+        return replace(self, format=format) if self.format is _UNBOUND else self
+
+    def find(self, key: Any, default: Any = _MISSING, decimal_mark: str = "") -> Any:
+        """The row for a key; a key of several columns is a list. A row that is written like the key goes first. Raises
+        MissingField when there is no such row, and MessageError for a value that cannot be a key."""
+        found: Key | None
+        found = written = self.key_of(key)
+        if written not in self.rows and (found := self._find_by_value(key, written, decimal_mark)) is None:
             if default is not _MISSING:
                 return default
-            self.on_miss(found)
-            text = ", ".join(self.key_of(key))
+            self.on_miss(written)
+            text = ", ".join(written)
             raise MissingField(f'lookup {self.name} has no row "{text}"', code="M350", place=f"lookup.{self.name}")
         self.on_hit(found)
-        return row
+        return self.rows[found]
+
+    def _find_by_value(self, value: Any, written: Key, mark: str) -> Key | None:
+        """The key of the row that has the same value in another spelling."""
+        parts = [element_text(part) for part in self._parts_of(value)]
+        key = tuple([key_of(part, mark) for part in parts])
+        equal = [*self.spellings.get(key, ()), *([key] if key in self.rows else ())]
+        if not equal:
+            return None
+        if not self.format.applies("keys of tables"):
+            equal = [row for row in equal if not any(map(is_other_text, parts, row))]
+            if len(equal) != 1:
+                self.format.note("keys of tables", f"lookup.{self.name}")
+                return None
+        if any(self.rows[other] != self.rows[equal[0]] for other in equal[1:]):
+            one, other = (", ".join(row) for row in equal[:2])
+            text = f'lookup {self.name}: "{", ".join(written)}" can be the row "{one}" or "{other}"'
+            raise MessageError(text, code="M351", place=f"lookup.{self.name}")
+        return equal[0]
 
     def key_of(self, value: Any) -> Key:
         """A key in the form of the file: 7 becomes "7". Raises MessageError."""
-        parts = value if isinstance(value, list) and len(self.key) > 1 else [value]
+        if type(value) is str and len(self.key) == 1:
+            return (value.strip(),)
+        return tuple([self._key_text(part) for part in self._parts_of(value)])
+
+    def _parts_of(self, value: Any) -> Sequence[Any]:
+        if len(self.key) == 1 or (has_no_value(value) and self.format.applies("no value in tables")):
+            return [value] * len(self.key)
+        parts = value if isinstance(value, (list, tuple)) else [value]
         if len(parts) != len(self.key):
             text = f"lookup {self.name} needs {len(self.key)} key values ({', '.join(self.key)}), not {len(parts)}"
             raise MessageError(text, code="M351", place=f"lookup.{self.name}")
-        return tuple([self._key_text(part) for part in parts])
+        return parts
 
     def _key_text(self, value: Any) -> str:
         if type(value) is dict:
             value = element_text(value)
         if isinstance(value, str):
             return value.strip()
-        if isinstance(value, bool):
-            return "true" if value else "false"
+        if isinstance(value, (bool, float, date)):
+            return key_of(value)
         if isinstance(value, (int, Decimal)):
             return str(value)
+        if has_no_value(value) and self.format.applies("no value in tables"):
+            return ""
         kind = {type(None): "null", dict: "a map", list: "a list"}.get(type(value), f"a {type(value).__name__}")
         text = f"lookup {self.name}: the key must be a text or a number, not {kind}"
         raise MessageError(text, code="M351", place=f"lookup.{self.name}")
 
 
+def index_spellings(keys: Iterable[Key], decimal_mark: str) -> dict[Key, list[Key]]:
+    """The cells that are not written as their keys, such as `1.50`, by these keys."""
+    spellings: dict[Key, list[Key]] = {}
+    for cells in keys:
+        if (key := tuple([key_of(cell, decimal_mark) for cell in cells])) != cells:
+            spellings.setdefault(key, []).append(cells)
+    return spellings
+
+
 def lookup_function(lookups: Mapping[str, Lookup]) -> Callable[..., Any]:
     """The function `lookup(name, key)` of expressions; `lookup(name, key, default)` is for rows that may be missing."""
 
-    def lookup(name: Any, key: Any, *default: Any) -> Any:
+    def lookup(scope: Any, name: Any, key: Any, default: Any = _MISSING, *more: Any) -> Any:
         table = lookups.get(name) if isinstance(name, str) else None
-        if table is None or len(default) > 1:
+        if table is None or more:
             raise ExpressionError(f'lookup(): write lookup("NAME", key, default); names are {_names(lookups)}')
-        return table.find(key, *default)
+        is_word = type(key) is str and key.isalnum()
+        return table.find(key, default, "" if is_word else getattr(scope, "decimal_mark", ""))
 
+    with_empty_keys = {name for name, table in lookups.items() if table.has_empty_key}
+    vars(lookup).update(wants_scope=True, with_empty_keys=with_empty_keys)
     return lookup
 
 

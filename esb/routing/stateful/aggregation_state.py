@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import MessageError
+from esb.expressions.key_template import former_text
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, Fold, Folded
@@ -60,13 +61,15 @@ encode_decisions = msgspec.msgpack.Encoder().encode
 
 
 class Arrival(NamedTuple):
-    """A stored message in front of an aggregating step, with the name of its group."""
+    """A stored message in front of an aggregating step, with the name of its group. `former` is the name that
+    format 1 gave the group, if that differs."""
 
     row: OpenMessage
     planner: Planner
     stop: int
     message: Message
     name: GroupKey
+    former: GroupKey | None = None
 
 
 class FinishedGroup(Struct, frozen=True, kw_only=True):
@@ -96,8 +99,9 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | P
             raise MessageError("this message is not a part of a split message", code="M342")
     except (PlanEnded, MessageError) as error:
         return end_at_stage(planner, row, message, error)
-    key = row.parent if step.of_parts and row.parent is not None else str(key)
-    return Arrival(row, planner, stop, message, group_name(planner, stop, group_key(key, row.headers)))
+    keys = [row.parent] if step.of_parts and row.parent is not None else [str(key), former_text(key)]
+    names = [group_name(planner, stop, group_key(text, row.headers)) for text in keys if text is not None]
+    return Arrival(row, planner, stop, message, *names)
 
 
 def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
@@ -181,7 +185,7 @@ class AggregationBatch:
     def add(self, received: Arrival, *, last: bool = False) -> None:
         """Adds the next message. `last`: no other part of its group will come."""
         arrival = self._with_group_config(received)
-        row, planner, stop, message, name = arrival
+        row, planner, stop, message, name, _ = arrival
         step: Fold = planner.route.steps[stop].step
         before = self._groups.get(name)
         state = None if before is None else _decode_state(before)

@@ -224,7 +224,8 @@ class Aggregator:
         with ExitStack() as tracked:
             for row in rows:
                 tracked.enter_context(self._context.track(row))
-            items = [self._forward_if_remote(item) for item in await asyncio.to_thread(self._find_arrivals, found)]
+            items = await self._join_former_groups(await asyncio.to_thread(self._find_arrivals, found))
+            items = [self._forward_if_remote(item) for item in items]
             arrivals = [item for item in items if isinstance(item, Arrival)]
             batch = self._new_batch(await self._store.read(aggregates.read_groups, [item.name for item in arrivals]))
             batch.progress += lost
@@ -232,6 +233,21 @@ class Aggregator:
             complete = await self._store.read(aggregates.find_planned, sorted(parents))
             await asyncio.to_thread(self._add_items, batch, items, complete)
             await self._commit(batch)
+
+    async def _join_former_groups(self, items: list[Arrival | Progress]) -> list[Arrival | Progress]:
+        """Leads each message to the group that format 1 has opened for its key, if there is one."""
+        arrivals = [item for item in items if isinstance(item, Arrival)]
+        if not (names := {item.former for item in arrivals if item.former is not None}):
+            return items
+        known = {*await self._store.read(aggregates.read_groups, list(names)), *(item.name for item in arrivals)}
+        return [self._choose_group(item, known) if isinstance(item, Arrival) else item for item in items]
+
+    def _choose_group(self, item: Arrival, known: set[GroupKey]) -> Arrival:
+        """A message keeps the `former` name while it has to look for that group, or its own, on another node."""
+        if item.former is not None and item.former in known:
+            return item._replace(name=item.former, former=None)
+        has_arrived = item.row.stage.startswith(OWNED_FOLD) and self._is_local(item.row.route, item.name)
+        return item._replace(former=None) if has_arrived else item
 
     def _forward_if_remote(self, item: Arrival | Progress) -> Arrival | Progress:
         """The progress that forwards a message to the node that owns its key; the item itself when that is this

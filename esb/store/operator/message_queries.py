@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any, Literal
 
 from msgspec import Struct
 
+from esb.message.value_rules import usual_spellings
 from esb.store.cluster import broker_sent
 from esb.store.encryption.statements import any_form, opened
 from esb.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
@@ -180,11 +182,19 @@ def messages(
     limit: int = 100,
     after: int | None = None,
     config_hash: str | None = None,
+    any_spelling: bool = False,
 ) -> list[MessageRow]:
     """Messages, the newest first. `after` is the row of the last one of the page before. `config_hash` is the beginning
     of the hash of the configuration that planned them. `key` is a business key, as `order=4711` or its value alone, or
-    a message's id."""
+    a message's id. With `any_spelling`, 100.0 also finds 100."""
     name, _, value = (key or "").partition("=")
+    if key and any_spelling:
+        search = partial(
+            messages, db, route=route, routes=routes, state=state, since=since, until=until, limit=limit, after=after,
+            config_hash=config_hash,
+        )  # fmt: skip
+        found = {item.row: item for text in key_spellings(key) for item in search(key=text)}
+        return [found[row] for row in sorted(found, reverse=True)[: None if limit < 0 else limit]]
     given = {
         "route": route, "state": state, "since": since, "until": until, "after": after, "key": key, "name": name,
         "value": value, "table": config_hash, "routes": list_routes(routes),
@@ -194,6 +204,12 @@ def messages(
         terms += f" AND {IS_HELD}"
     rows = db.execute(f"{MESSAGE} WHERE {terms} ORDER BY m.id DESC LIMIT :limit", {**given, "limit": limit})
     return [message_row(row) for row in rows.fetchall()]
+
+
+def key_spellings(key: str) -> list[str]:
+    """A key such as `order=100.0` or `100.0`, with the usual spellings of its value."""
+    name, equals, value = key.partition("=")
+    return [f"{name}={text}" for text in usual_spellings(value)] if equals else usual_spellings(key)
 
 
 def list_routes(routes: Sequence[str] | None) -> str | None:

@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import chain, islice
 
+from msgspec.structs import replace
+
 from esb.errors import Busy, Conflict
 from esb.message.ids import derived_uid
 from esb.store.encryption import key_names
@@ -82,6 +84,7 @@ def behind_refused() -> Busy:
 
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
+    _use_stored_spellings(transaction, drafts)
     all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
     if names and cipher_of(transaction.db).is_on:
@@ -127,6 +130,28 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     return fresh
 
 
+def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Gives a message the key under which the other format of the configuration has stored it. Format 1 tells `1.1`
+    from `1.10`, so there only the same bytes are the same message."""
+    for item in drafts:
+        if (acceptance := item.acceptance) is None or (other := acceptance.other_key) is None:
+            continue
+        name = (key_scope(acceptance.message.route, acceptance.message.caller), other)
+        payload = stored_payload(transaction, name)
+        if payload is not None and (acceptance.is_by_value or payload == acceptance.payload):
+            item.acceptance = replace(acceptance, key=other)
+
+
+def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
+    """The SHA-256 with which this store, or another node of its group, has a key. None for a new or expired one."""
+    for table in ("ledger", "keyring"):
+        query = f"SELECT sha256, expires FROM {table} WHERE scope = ? AND key = ?"
+        found = transaction.db.execute(query, stored_name(transaction.db, name, table)).fetchone()
+        if found is not None and not transaction.is_expired(found[1]):
+            return bytes(found[0] or b"")
+    return None
+
+
 def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
     """The given keys that are on disk, expired ones included. Most are new, and need no query of their own."""
     known: set[ScopedKey] = set()
@@ -153,7 +178,9 @@ def _find_first(
         first = inside.get(name)
         if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
             is_other = name[0] != SOURCE_ID_SCOPE and first.acceptance.payload != acceptance.payload
-            if is_other and not is_same_json(transaction.db, first.acceptance.message.body, acceptance.message.body):
+            if is_other and not is_same_json(
+                transaction.db, first.acceptance.message.body, acceptance.message.body, by_value=acceptance.is_by_value
+            ):
                 return _conflict(transaction, name)
             return Stored(
                 uid=first.outcome.uid, duplicate=True, state=first.outcome.state, message=first.outcome.message
@@ -163,7 +190,10 @@ def _find_first(
             continue
         is_other = name[0] != SOURCE_ID_SCOPE and found[0] != acceptance.payload
         if is_other and not is_same_json(
-            transaction.db, stored_body(transaction.db, found[1]), acceptance.message.body
+            transaction.db,
+            stored_body(transaction.db, found[1]),
+            acceptance.message.body,
+            by_value=acceptance.is_by_value,
         ):
             return _conflict(transaction, name)
         return Stored(uid=found[1], duplicate=True, state=found[2], answer=found[3], message=found[5])
@@ -238,6 +268,8 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
             if place is None:
                 continue  # it was removed with the message that would have handed it on
             name = (key_scope(once.route, once.caller), once.key)
+            if once.former_key is not None and stored_payload(transaction, (name[0], once.former_key)) is not None:
+                name = (name[0], once.former_key)
             found = transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone()
             known = found is not None and not transaction.is_expired(found[4])
             uid = once.uid

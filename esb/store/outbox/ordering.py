@@ -86,9 +86,13 @@ def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
         if not item.is_ordered:
             continue
         waits: set[int] = set()
+        former_keys = dict(item.former_order_keys or ())
         for place, row in enumerate(item.deliveries):
             if row[_KEY] is None or row[_STATE] not in ("due", "parked"):
                 continue
+            former = former_keys.get(row[_ID])
+            if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
+                row = (*row[:_KEY], former, *row[_KEY + 1 :])  # a line of format 1 goes on until it is empty
             line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
             before = lines.get(line)
             if before is None:

@@ -13,7 +13,15 @@ from msgspec.structs import replace
 from esb.store.cluster.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
 from esb.store.encryption.key_names import stored_name
 from esb.store.encryption.statements import opened
-from esb.store.outbox.idempotency import DUPLICATE_STATES, IS_KEY, SOURCE_ID_LIFETIME_S, ScopedKey, key_scope, save_key
+from esb.store.outbox.idempotency import (
+    DUPLICATE_STATES,
+    IS_KEY,
+    SOURCE_ID_LIFETIME_S,
+    ScopedKey,
+    key_scope,
+    save_key,
+    stored_payload,
+)
 from esb.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import MessageState, NewMessage, PartKey, Progress, file_name
@@ -87,7 +95,10 @@ class PartKeys:
         if key is None:
             return new
         is_unsent = new.state in _UNSENT_STATES and not (new.deliveries or new.made_messages)
+        key = self._as_stored(key)
         holder = self._find((self._scope, key.key))
+        if holder is not None and holder.payload != key.payload and holder.payload == key.other_payload():
+            key = replace(key, payload=holder.payload)  # the other format has stored it
         # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
         may_retry = self._is_file or not (is_unsent or new.stage)
         if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
@@ -105,7 +116,7 @@ class PartKeys:
 
     def apply_to_released(self, key: PartKey) -> Progress:
         """The progress of a released part, whose key may have changed or may belong to another part by now."""
-        progress, uid = self._progress, self._progress.message.uid
+        progress, uid, key = self._progress, self._progress.message.uid, self._as_stored(key)
         query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE uid = ?"
         if self._find((_HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
             return progress
@@ -125,6 +136,18 @@ class PartKeys:
             if progress.shares_keys
             else progress
         )
+
+    def _as_stored(self, key: PartKey) -> PartKey:
+        """The key under which the other format of the configuration has stored the part. Format 1 tells `1.1` from
+        `1.10`, so there only a part with the same values counts."""
+        if key.other_key is None:
+            return key
+        payload = stored_payload(self._transaction, (self._scope, key.other_key))
+        if payload is None:
+            return key
+        if payload == key.other_payload():
+            return replace(key, key=key.other_key, payload=payload)
+        return replace(key, key=key.other_key) if key.is_by_value else key
 
     def _find(self, name: ScopedKey) -> Holder | None:
         found = self._transaction.db.execute(_FIND, stored_name(self._transaction.db, name)).fetchone()

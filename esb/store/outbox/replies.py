@@ -289,7 +289,8 @@ def _match_reply(transaction: Transaction, senders: Senders, row: int, answer: A
     key = answer.to or ""
     route = f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}"
     why = f"no caller waits for a reply to {key!r:.80}"
-    for (number,) in transaction.db.execute(_NAMED, (key[:UID_LENGTH], key)).fetchall():
+    texts = [key] if answer.former_to is None else [answer.former_to, key]
+    for (number,) in [row for text in texts for row in transaction.db.execute(_NAMED, (text[:UID_LENGTH], text))]:
         root = _find_root(transaction.db, number)
         if root is None or root.made not in ("source", "call"):
             continue

@@ -79,6 +79,7 @@ class HandoverKey(NamedTuple):
     lifetime_s: float
     payload: bytes
     duplicate: DuplicatePolicy
+    former_key: str | None = None
 
 
 ReplyNotice = tuple[int, Answer | None, str]
@@ -102,6 +103,7 @@ class Draft(Struct, eq=False):
     handover_keys: list[HandoverKey] | None = None
     reply_notices: list[ReplyNotice] | None = None
     is_ordered: bool = False
+    former_order_keys: list[tuple[int, str]] | None = None  # with the numbers of their deliveries
     after: asyncio.Future[Stored] | None = None  # of an earlier draft: when that is not stored, this one is refused
 
 
@@ -161,7 +163,9 @@ def _add_handed_over(
     for made in messages:
         if made.once is not None:
             payload = made.body.sha256 or hashlib.sha256(made.body.data or b"").digest()
-            once = HandoverKey(made.uid, made.route, made.caller, made.once, made.once_for, payload, made.duplicate)
+            once = HandoverKey(
+                made.uid, made.route, made.caller, made.once, made.once_for, payload, made.duplicate, made.former_once
+            )
             draft.handover_keys = _extended(draft.handover_keys, [once])
         add_messages(draft, (made,), numbers, now, parent=parent, root=root)
 
@@ -217,6 +221,8 @@ def add_deliveries(
             waiting += 1
         if key is not None:
             draft.is_ordered = True
+            if new.former_order_key is not None:
+                draft.former_order_keys = _extended(draft.former_order_keys, [(number, new.former_order_key)])
         media = new.media if new.media and new.media != own.media else None
         has_params = new.values or new.headers is not None or media or new.head
         draft.deliveries.append(

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from decimal import Decimal
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final
 
+from esb.message.value_rules import with_keys
 from esb.store.records import NewBody
 from esb.store.sqlite import body_table
 from esb.store.sqlite.body_file import body_file_of
@@ -24,13 +26,15 @@ def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
     return None if found is None else NewBody(data=found[0], file=found[1], size=found[2])
 
 
-def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody) -> bool:
-    """Whether both bodies are JSON that differs only in the order of keys, in blanks and in escapes."""
+def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody, *, by_value: bool = False) -> bool:
+    """Whether both bodies are JSON that differs only in the order of keys, in blanks and in escapes. `by_value`
+    allows any spelling of each value."""
     if first is None or max(first.size, second.size) > MAX_COMPARED_BYTES:
         return False
     try:
-        return bool(_values(_read(db, first)) == _values(_read(db, second)))
-    except (ValueError, RecursionError, OSError):
+        read = _keys if by_value else _values
+        return bool(read(_read(db, first)) == read(_read(db, second)))
+    except (ValueError, ArithmeticError, RecursionError, OSError):
         return False
 
 
@@ -39,6 +43,10 @@ def _read(db: sqlite3.Connection, body: NewBody) -> bytes:
         return body.data or b""
     database = Path(db.execute("PRAGMA database_list").fetchone()[2])
     return body_file_of(database.parent, body.file).read()
+
+
+def _keys(body: bytes) -> Any:
+    return with_keys(json.loads(body, parse_float=Decimal))
 
 
 def _values(body: bytes) -> Any:

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.errors import StoreError
+from esb.message.value_rules import usual_spellings
 from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.store.operator import message_queries
 from esb.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
@@ -39,7 +40,8 @@ _TO_KEY_OWNER = f"SELECT target, nr, round FROM delivery WHERE message = ? AND t
 class Sources(Struct, frozen=True):
     """The means to read the content of a store. `keyed_routes` are the routes whose messages get each key, by its name,
     there or in a later route; `splitting_routes` those whose parts get it; `subscribers` the routes that read topics,
-    `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`."""
+    `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`. With
+    `keys_by_value` the key 100.0 is the key 100."""
 
     bodies: BodyFiles
     keyed_routes: dict[str, set[str]] = {}
@@ -47,6 +49,11 @@ class Sources(Struct, frozen=True):
     referring: Collection[str] = ()
     splitting_routes: dict[str, set[str]] = {}
     answering_by_place: Collection[str] = ()
+    keys_by_value: bool = False
+
+    def spellings_of(self, subject: Subject) -> set[str]:
+        """The texts under which the subject's key may be stored."""
+        return subject.spellings.union(usual_spellings(subject.value) if self.keys_by_value else ())
 
 
 class Member(NamedTuple):
@@ -89,7 +96,7 @@ class FamilySearch:
         self._db = db
         self._sources = sources
         self._subject = subject
-        self._spellings = subject.spellings
+        self._spellings = sources.spellings_of(subject)
         self._splitting = sources.splitting_routes.get(subject.name, ())
         self._family = Family()
         self._upward: list[Member] = []

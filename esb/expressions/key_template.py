@@ -1,0 +1,173 @@
+"""Templates whose result identifies, orders or groups messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from esb.errors import MissingField
+from esb.expressions.escaping import placeholder_text
+from esb.expressions.program import Program
+from esb.expressions.syntax_tree import Call, ListLiteral, Macro
+from esb.expressions.templates import TemplateProgram
+from esb.expressions.values import Optional
+from esb.message.config_format import ConfigFormat
+from esb.message.element_text import element_text, key_text
+from esb.message.value_rules import has_no_value, key_of
+
+MAX_REMEMBERED_KEYS: Final = 4096
+"""In format 1, two spellings of a key are noticed when no more keys than this lie between them."""
+
+
+class RespelledKey(str):
+    """A key together with its `former` text, for an interface that passes only a text."""
+
+    __slots__ = ("former",)
+    former: str
+
+
+class FilledKey(NamedTuple):
+    """A key in the format of the configuration. `other` is its text in the other format, if that differs: the store may
+    have it so from before a change of the format. `is_by_value` is true in format 2."""
+
+    text: str
+    other: str | None = None
+    is_by_value: bool = False
+
+    @property
+    def former(self) -> str | None:
+        """In format 2, the differing text of format 1."""
+        return self.other if self.is_by_value else None
+
+    def as_text(self) -> str:
+        """The text, from which `former_text` gets the former one."""
+        if self.former is None:
+            return self.text
+        text = RespelledKey(self.text)
+        text.former = self.former
+        return text
+
+
+def former_text(key: object) -> str | None:
+    """The text that the result of `FilledKey.as_text` had in format 1, if that differs."""
+    return key.former if isinstance(key, RespelledKey) else None
+
+
+def value_or_null(program: Program, scope: Mapping[str, Any]) -> Any:
+    """The value of an expression, with null for an absent field, also in a list that is written out."""
+    try:
+        value = program.evaluate(scope)
+    except MissingField as error:
+        if error.code != MissingField.code:
+            raise
+        if not isinstance(program.tree, ListLiteral):
+            return None
+        return [value_or_null(program.subprogram(item), scope) for item in program.tree.items]
+    if type(value) is Optional:
+        return value.value if value.has_value else None
+    return None if type(value) is list and not value else value
+
+
+def _has_default(program: Program) -> bool:
+    return isinstance(program.tree, (Macro, Call)) and program.tree.name in ("default", "orValue")
+
+
+class KeyTemplate:
+    """A template as a key. In format 2 each placeholder is written by `key_of`."""
+
+    def __init__(self, template: TemplateProgram, format: ConfigFormat) -> None:
+        self.text: Final = template.text
+        self.is_by_value: Final = format.applies("keys of messages")
+        self._template = template
+        self._format = format
+        self._programs = [segment for segment in template.segments if not isinstance(segment, str)]
+        self._is_single = len(template.segments) == 1 and template.constant is None
+        self._spellings: dict[int, int] = {}
+
+    def fill(self, scope: Mapping[str, Any], *, required: bool = True) -> FilledKey:
+        """Raises MessageError. In format 2 a `required` key needs a value in each placeholder that has no default;
+        in any other key no value is an empty text."""
+        if self._template.constant is not None:
+            return FilledKey(self._template.constant, None, self.is_by_value)
+        values = self._values(scope, required)
+        written, key = self._spell(values, scope)
+        if required:
+            self._require_values(values)
+        if self.is_by_value:
+            return FilledKey(key, None if written == key else written, True)
+        self._watch(written, key)
+        return FilledKey(written, None if written == key else key)
+
+    def fill_items(self, scope: Mapping[str, Any]) -> str | list[str] | None:
+        """The key, or that of each item of a list. In format 2 no value gives None, and is left out of a list."""
+        if self._template.constant is not None:
+            return self._template.constant
+        values = self._values(scope, False)
+        if not (self._is_single and isinstance(values[0], list)):
+            written, key = self._spell(values, scope)
+            return written if not self.is_by_value else None if all(map(has_no_value, values)) else key
+        items = [item for item in _flatten(values[0]) if element_text(item) is not None]
+        if not self.is_by_value:
+            return list(map(key_text, items))
+        return [key for item in items if (key := key_of(item, getattr(scope, "decimal_mark", "")))] or None
+
+    def fill_for_table(self, scope: Mapping[str, Any]) -> Sequence[Any]:
+        """The value of a single placeholder. Else the text as it is written, and in format 2 also its key."""
+        if not self.is_by_value or self._template.constant is not None:
+            return (self._template.fill(scope),)
+        values = self._values(scope, False)
+        return values if self._is_single else tuple(dict.fromkeys(self._spell(values, scope)))
+
+    def _values(self, scope: Mapping[str, Any], required: bool) -> list[Any]:
+        if self.is_by_value and not required:
+            return [value_or_null(program, scope) for program in self._programs]
+        if self._is_single and not self.is_by_value:
+            return [self._template.fill(scope)]
+        values = [program.evaluate(scope) for program in self._programs]
+        return [value.value if type(value) is Optional else value for value in values]
+
+    def _spell(self, values: Sequence[Any], scope: Mapping[str, Any]) -> tuple[str, str]:
+        """The text of format 1, and that of format 2."""
+        if self._is_single:
+            value = values[0]
+            if type(value) is str and value.isalnum() and "e" not in value and "E" not in value:
+                return value, value
+            return "" if value is None else key_text(value), key_of(value, getattr(scope, "decimal_mark", ""))
+        written, keys, given = [], [], iter(values)
+        for segment in self._template.segments:
+            if isinstance(segment, str):
+                text = key = segment
+            elif has_no_value(value := next(given)) and self.is_by_value:
+                text, key = value if isinstance(value, str) else "", ""
+            else:
+                text = placeholder_text(value, None, segment.text, segment.offset)
+                key = text if type(value) is bytes else key_of(value, getattr(scope, "decimal_mark", ""))
+            written.append(text)
+            keys.append(key)
+        return "".join(written), "".join(keys)
+
+    def _require_values(self, values: Sequence[Any]) -> None:
+        """Messages without a value would all have one key. Format 1 only notes them."""
+        empty = [program for program, value in zip(self._programs, values, strict=True) if _is_empty(value)]
+        if len(empty) < len(values):
+            empty = [program for program in empty if not _has_default(program)]
+        if empty and self.is_by_value:
+            raise MissingField(f"{{{empty[0].text:.60}}} has no value", place=empty[0].text[:80])
+        if empty:
+            self._format.note("no value in keys", self.text)
+
+    def _watch(self, written: str, key: str) -> None:
+        """Notes a key that comes in a second spelling. Only hashes are remembered, no values of messages."""
+        if len(self._spellings) >= MAX_REMEMBERED_KEYS:
+            self._spellings.clear()
+        if self._spellings.setdefault(hash(key), hash(written)) != hash(written):
+            self._format.note("keys of messages", self.text)
+
+
+def _is_empty(value: Any) -> bool:
+    return not key_of(value) if type(value) is list else has_no_value(value)
+
+
+def _flatten(items: list[Any]) -> list[Any]:
+    """A list within a list is an element that is repeated in some of the parents."""
+    return [one for item in items for one in (_flatten(item) if isinstance(item, list) else (item,))]

@@ -1,0 +1,185 @@
+"""Keys in `translate`, `groupBy`, lookups and decision tables: the corner cases, and the results of format 1."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from esb.config.loader import load
+from esb.config.tables.condition_parser import parse_condition
+from esb.config.tables.csv_cells import cell_number
+from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.lookup import Lookup, index_spellings
+from esb.config.tables.rule_finder import RuleFinder
+from esb.errors import MessageError
+from esb.expressions import Environment
+from esb.message.config_format import ConfigFormat
+from esb.message.value_rules import key_of
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import open_harness, write_config
+
+
+def first_cell(cells: list[str], value: Any, format: ConfigFormat, mark: str = "") -> str | None:
+    rules = tuple(Rule((parse_condition(cell, cell_number),), {"cell": cell}, line) for line, cell in enumerate(cells))
+    finder = RuleFinder(Decision("d", {"x": "x"}, "first", rules), format, ZoneInfo("Europe/Berlin"))
+    try:
+        return next((str(rule.gives["cell"]) for rule in finder.matching_rules([value], mark)), None)
+    except MessageError as error:
+        return error.code
+
+
+@pytest.mark.parametrize(
+    ("cells", "value", "in_format_1", "in_format_2"),
+    [
+        (["DE", "! DE"], " DE ", "DE", "DE"),
+        (["<= 2026-12-31", "*"], "", "*", "*"),
+        (["<= 2026-12-31", "*"], " ", "*", "*"),
+        (["<= 2026-12-31", "*"], None, "M353", "*"),
+        (["< 5", "1-9", "! DE"], "", "M353", "! DE"),
+        (["DE | (empty)", "*"], None, "DE | (empty)", "DE | (empty)"),
+        (["! (empty)", "*"], " ", "*", "*"),
+        ([">= 1000", "*"], " 2000.0", "M353", ">= 1000"),
+        ([">= 1000", "*"], "many", "M353", "M353"),
+        (["<= 0.1", "*"], 0.1, "*", "<= 0.1"),
+        (["100-500", "*"], "100-500", "100-500", "100-500"),
+        (["100", "*"], "100.0", "*", "100"),
+        (["100", "*"], "100", "100", "100"),
+        (["007", "*"], 7, "007", "*"),
+        (["007 | 7", "*"], Decimal("7.0"), "007 | 7", "007 | 7"),
+        (["7", "*"], "007", "*", "*"),
+        (["1.1", "1.10"], "1.10", "1.10", "1.10"),
+        (["1.1", "1.10"], Decimal("1.10"), "1.1", "1.10"),
+        (["TRUE", "*"], True, "TRUE", "TRUE"),
+        (["TRUE", "*"], "true", "TRUE", "TRUE"),
+        (["<= 2026-12-31", "*"], date(2026, 12, 31), "<= 2026-12-31", "<= 2026-12-31"),
+        (["<= 2026-12-31", "*"], "2026-12-31T10:00:00Z", "*", "<= 2026-12-31"),
+        (["2027-01-01", "*"], "2026-12-31T23:30:00Z", "*", "2027-01-01"),
+        (["<= 2026-12-31", "*"], datetime(2026, 12, 31, 23, 30, tzinfo=UTC), "M353", "*"),
+    ],
+)
+def test_a_decision_table_reads_a_value_by_its_format_and_notes_another_row(
+    cells: list[str], value: Any, in_format_1: str, in_format_2: str
+) -> None:
+    old = ConfigFormat(1)
+    assert (first_cell(cells, value, old), first_cell(cells, value, ConfigFormat(2))) == (in_format_1, in_format_2)
+    assert bool(old.noted) == (in_format_1 not in (in_format_2, "M353"))
+
+
+def test_a_decision_table_reads_numbers_by_the_decimal_mark_of_the_message() -> None:
+    cells = ["1.5", ">= 1000", "*"]
+    assert [first_cell(cells, text, ConfigFormat(2), ",") for text in ("1,50", "1.000")] == ["1.5", ">= 1000"]
+    assert first_cell(cells, "1.000", ConfigFormat(2), "?") == "M353"
+
+
+def find_in_lookup(codes: list[str], value: Any, format: ConfigFormat) -> Any:
+    rows = {(code,): code for code in codes}
+    return Lookup("l", ("code",), rows, spellings=index_spellings(rows, ""), format=format).find(value, "other")
+
+
+def find_by_translate(codes: list[str], value: Any, format: ConfigFormat) -> Any:
+    scope = {"body": value, "var": {code: code for code in codes}}
+    return Environment(format=format).compile('translate(body, var, "other")').evaluate(scope)
+
+
+@pytest.mark.parametrize("find", [find_in_lookup, find_by_translate])
+@pytest.mark.parametrize(
+    ("codes", "value", "in_format_1", "in_format_2"),
+    [
+        (["100"], 100, "100", "100"),
+        (["100"], Decimal("100.0"), "100", "100"),
+        (["DE"], " DE ", "DE", "DE"),
+        (["1.5"], "1.50", "other", "1.5"),
+        (["1.50"], "1.5", "other", "1.50"),
+        (["007"], 7, "other", "other"),
+        (["1.1", "1.10"], "1.10", "1.10", "1.10"),
+        (["1.10", "1.1"], " 1.1", "1.1", "1.1"),
+        (["1.1", "1.10"], Decimal("1.10"), "1.10", "1.10"),
+        (["2026-12-31"], date(2026, 12, 31), "2026-12-31", "2026-12-31"),
+    ],
+)
+def test_a_code_is_found_by_its_text_and_then_by_its_value(
+    find: Any, codes: list[str], value: Any, in_format_1: str, in_format_2: str
+) -> None:
+    old = ConfigFormat(1)
+    assert (find(codes, value, old), find(codes, value, ConfigFormat(2))) == (in_format_1, in_format_2)
+    assert bool(old.noted) == (in_format_1 != in_format_2)
+
+
+@pytest.mark.parametrize("find", [find_in_lookup, find_by_translate])
+def test_a_value_that_two_codes_have_is_refused_and_format_1_keeps_the_default(find: Any) -> None:
+    with pytest.raises(MessageError, match="can be the"):
+        find(["1.1", "1.10"], "1.100", ConfigFormat(2))
+    assert find(["1.1", "1.10"], "1.100", ConfigFormat(1)) == "other"
+
+
+@pytest.mark.parametrize(
+    ("text", "result"),
+    [
+        ("body.groupBy(x, x.k).transformList(key, items, [key, size(items)])", [[100, 2], ["", 1], [True, 1], [1, 1]]),
+        ('[100, "100", 100.0, " 1e2"].map(key, size(body.groupBy(x, x.k)[key]))', [2] * 4),
+        ('[1.0 in body.groupBy(x, x.k), "0100" in body.groupBy(x, x.k)]', [True, False]),
+        ('size(body.groupBy(x, [x.k, x.land])[["100", "DE"]])', 2),
+        ("body.groupBy(x, [x.k, x.land]).transformList(key, items, key[1])", ["DE", "AT", "", ""]),
+    ],
+)
+def test_groups_are_made_and_found_by_any_spelling(text: str, result: Any) -> None:
+    items = [{"k": 100, "land": "DE"}, {"k": "100.0", "land": " DE"}, {"land": "AT"}, {"k": True}, {"k": 1}]
+    assert Environment(format=ConfigFormat(2)).compile(text).evaluate({"body": items}) == result
+
+
+def test_format_1_keeps_a_group_for_each_spelling_and_notes_it() -> None:
+    format = ConfigFormat(1)
+    program = Environment(format=format).compile("size(body.groupBy(x, x))")
+    assert (program.evaluate({"body": ["1.50", "2"]}), len(format.noted)) == (2, 0)
+    assert (program.evaluate({"body": [100, "100"]}), len(format.noted)) == (2, 1)
+
+
+def test_the_key_of_a_deep_list_grows_with_its_size() -> None:
+    nested: Any = "a"
+    for _ in range(40):
+        nested = [nested, "b"]
+    assert len(key_of(nested)) < 500
+
+
+TABLES = """esb = 2
+[defaults]
+owner = "tests@example.org"
+unmatched = "park"
+[target.out]
+memory = "out"
+[lookup.sizes]
+csv = "sizes.csv"
+key = "size"
+decimal = ","
+[decision.rules]
+csv = "rules.csv"
+when = { code = 'body.code' }
+[route.r]
+from = { memory = "r" }
+do = [{ read = "json" }, { decide = "rules", into = "body.rule" }, { set = { "body.size" = 'lookup("sizes", body.code)' } }]
+cases = { table = "cases.csv", on = 'body.code', otherwise = "park" }
+"""
+FILES = {
+    "lookups/sizes.csv": "size;name\n1,10;small\n",
+    "lookups/rules.csv": "code,result\n1.1,a\n1.10,b\n",
+    "lookups/cases.csv": "key,to\n1.1,out\n1.10,out\n007,out\n7,out\n",
+}
+
+
+@pytest.mark.parametrize("format", ["1", "2"])
+def test_rows_that_differ_only_in_the_spelling_of_a_number_are_named(tmp_path: Path, format: str) -> None:
+    config = load(write_config(tmp_path, TABLES.replace("2", format, 1), FILES), load_plugins())
+    assert sorted(item.place for item in config.warnings if item.code == "W460") == ["cases.csv:3", "rules.csv:3"]
+
+
+async def test_the_cells_of_a_lookup_are_read_by_its_decimal_mark() -> None:
+    async with open_harness(TABLES, files=FILES) as bus:
+        await bus.send("r", '{"code": 1.1}')
+        await bus.settled()
+        assert json.loads(bus.targets["out"].bodies[0])["size"]["name"] == "small"
