@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from esb.config.loader import load
+from esb.config.loader import find_problems
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_number
 from esb.config.tables.decision import Decision, Rule
@@ -121,15 +121,15 @@ def test_a_value_that_two_codes_have_is_refused_and_format_1_keeps_the_default(f
 @pytest.mark.parametrize(
     ("text", "result"),
     [
-        ("body.groupBy(x, x.k).transformList(key, items, [key, size(items)])", [[100, 2], ["", 1], [True, 1], [1, 1]]),
+        ("body.groupBy(x, x.k).transformList(key, items, [key, size(items)])", [[100, 2], ["", 1], [True, 1], [2, 1]]),
         ('[100, "100", 100.0, " 1e2"].map(key, size(body.groupBy(x, x.k)[key]))', [2] * 4),
-        ('[1.0 in body.groupBy(x, x.k), "0100" in body.groupBy(x, x.k)]', [True, False]),
+        ('[2.0 in body.groupBy(x, x.k), "0100" in body.groupBy(x, x.k)]', [True, False]),
         ('size(body.groupBy(x, [x.k, x.land])[["100", "DE"]])', 2),
         ("body.groupBy(x, [x.k, x.land]).transformList(key, items, key[1])", ["DE", "AT", "", ""]),
     ],
 )
 def test_groups_are_made_and_found_by_any_spelling(text: str, result: Any) -> None:
-    items = [{"k": 100, "land": "DE"}, {"k": "100.0", "land": " DE"}, {"land": "AT"}, {"k": True}, {"k": 1}]
+    items = [{"k": 100, "land": "DE"}, {"k": "100.0", "land": " DE"}, {"land": "AT"}, {"k": True}, {"k": 2}]
     assert Environment(format=ConfigFormat(2)).compile(text).evaluate({"body": items}) == result
 
 
@@ -174,8 +174,8 @@ FILES = {
 
 @pytest.mark.parametrize("format", ["1", "2"])
 def test_rows_that_differ_only_in_the_spelling_of_a_number_are_named(tmp_path: Path, format: str) -> None:
-    config = load(write_config(tmp_path, TABLES.replace("2", format, 1), FILES), load_plugins())
-    assert sorted(item.place for item in config.warnings if item.code == "W460") == ["cases.csv:3", "rules.csv:3"]
+    problems = find_problems(write_config(tmp_path, TABLES.replace("2", format, 1), FILES), load_plugins())
+    assert sorted(item.place for item in problems if item.code == "W460") == ["cases.csv:3", "rules.csv:3"]
 
 
 async def test_the_cells_of_a_lookup_are_read_by_its_decimal_mark() -> None:
