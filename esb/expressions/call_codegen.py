@@ -16,6 +16,8 @@ from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.syntax_tree import Call, Constant, is_new
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE, choose_function
+from esb.message.absent_list import is_list_of
+from esb.message.item_scope import ONE_ITEM
 from esb.message.tree_rules import TREE_RULES
 
 
@@ -60,9 +62,10 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
     if node.rules is not None and call is format_text:
         return rule_of(node).choose("format", call, format_values)
     if call in (reverse, index_in) and repeated.can_repeat(compiler, node.arguments[0]):
-        kind = "list" if call is reverse else "size"  # indexOf searches a text, unless the names show a list
-        use = repeated.list_use(node.arguments[0], repeated.known_origins(compiler), kind=kind)
-        return rule_of(node).choose("one element", call, partial(_with_list_of_one, call, use))
+        use = repeated.list_use(node.arguments[0], repeated.known_origins(compiler), kind="list")
+        names = ("", *(name for name in use.names if name != ONE_ITEM))
+        if call is reverse or is_list_of(*names[-2:]):  # indexOf searches a text, unless the names show a list
+            return rule_of(node).choose("one element", call, partial(_with_list_of_one, call, use))
     if function.call_at_place is not None and node.rules is not None and not is_new(node):
         return function.call_at_place(node.rules.text[node.start : node.end][:200])
     if node.rules is None or call not in BY_VALUE:

@@ -9,10 +9,9 @@ from datetime import date, timedelta
 from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, localcontext
 from typing import Any, Final
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, MissingField
 from esb.expressions.conversions import to_decimal, to_string, write_decimal, write_double
 from esb.expressions.file_numbers import decimal_of_file
-from esb.expressions.no_value import NoValue
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch
 from esb.expressions.spellings import number_in
 from esb.expressions.text_functions import text_too_long
@@ -72,7 +71,7 @@ def _format_clause(scope: Any, clause: re.Match[str], remaining: Iterator[Any], 
     if verb == "s":
         text = "" if by_value and type(value) is not str and _is_empty(value) else to_display_text(value)
     elif by_value and verb in "dfe" and _is_empty(value):
-        raise NoValue(1)
+        raise MissingField(f"format(): %{verb} got a field without a value; default(x, 0) gives one")
     else:
         text = _format_value(verb, _as_number(scope, value, verb, by_value), int(precision or 6), by_value)
     return _with_width(text, flags, int(width or 0), is_number=verb != "s") if flags or width else text

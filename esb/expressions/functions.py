@@ -26,7 +26,7 @@ from esb.message.ids import derived_uid
 
 
 class Function(Struct, frozen=True):
-    """A function and its signature."""
+    """A function and its signature. It is written `f(a, b)` or `a.f(b)`."""
 
     name: str
     call: Callable[..., Any]
@@ -35,8 +35,6 @@ class Function(Struct, frozen=True):
     result_type: str = "dyn"
     min_arguments: int = -1
     """The number of required arguments; -1 means all."""
-    style: str = "call"
-    """How it is called: `f(a, b)` ("call"), `a.f(b)` ("method"), or "both"."""
     counts_size: bool = False
     """Whether the size of the result counts as steps."""
     exact_literals: bool = False
@@ -190,7 +188,7 @@ def uuid(scope: Mapping[str, Any], *names: Any) -> str:
 
 
 def _of_list(name: str, call: Callable[..., Any], argument_types: str, result_type: str, **more: Any) -> Function:
-    return _method(name, call, argument_types, result_type, wants_scope=True, wants_meter=True, **more)
+    return _declare(name, call, argument_types, result_type, wants_scope=True, wants_meter=True, **more)
 
 
 def _rounding(name: str, call: Callable[..., Any], result_type: str, *more: str) -> Function:
@@ -202,10 +200,10 @@ def _regex(name: str, call: Callable[..., Any], argument_types: str, result_type
     return Function(f"regex.{name}", call, tuple(argument_types.split()), result_type, wants_meter=True, **more)
 
 
-def _method(
+def _declare(
     name: str, call: Callable[..., Any], argument_types: str, result_type: str, min_arguments: int = -1, **more: Any
 ) -> Function:
-    return Function(name, call, tuple(argument_types.split()), result_type, min_arguments, "method", **more)
+    return Function(name, call, tuple(argument_types.split()), result_type, min_arguments, **more)
 
 
 _SCALARS: Final = "string|bytes|bool|int|uint|double|decimal|timestamp|day|duration"
@@ -250,8 +248,8 @@ _STANDARD_FUNCTIONS: Final = [
     ),
     Function("type", type_of, ("dyn",), "type"),
     Function("dyn", lambda value: value, ("dyn",)),
-    Function("size", size, (_SIZED,), "int", style="both"),
-    Function("matches", texts.matches, ("string", "string"), "bool", style="both"),
+    Function("size", size, (_SIZED,), "int"),
+    Function("matches", texts.matches, ("string", "string"), "bool"),
     _rounding("round", conversions.round_half_up, "decimal", "int"),
     _rounding("roundEven", conversions.round_half_even, "decimal", "int"),
     _rounding("floor", floor, "int"),
@@ -263,30 +261,30 @@ _STANDARD_FUNCTIONS: Final = [
     Function("optional.none", lambda: NONE, (), "optional_type"),
     Function("strings.quote", texts.quote, ("string",), "string", counts_size=True),
     Function("base64.decode", texts.decode_base64, ("string",), "bytes", counts_size=True),
-    _method("hasValue", has_value, "optional_type", "bool"),
-    _method("value", value_of, "optional_type", "dyn"),
-    _method("orValue", or_value, "optional_type dyn", "dyn"),
-    _method("or", or_other, "optional_type optional_type", "optional_type"),
-    _method("contains", texts.contains, "string string", "bool"),
-    _method("startsWith", texts.starts_with, "string string", "bool"),
-    _method("endsWith", texts.ends_with, "string string", "bool"),
-    _method("charAt", texts.char_at, "string int", "string"),
-    _method("indexOf", texts.index_of, "string string int", "int", 2),
-    _method("lastIndexOf", texts.last_index_of, "string string int", "int", 2),
-    _method("join", texts.join, "list string", "string", 1, counts_size=True),
-    _method("split", texts.split, "string string int", "list", 2, counts_size=True),
-    _method("replace", texts.replace, "string string string int", "string", 3, counts_size=True),
-    _method("substring", texts.substring, "string int int", "string", 2, counts_size=True),
-    _method("lowerAscii", texts.lower_ascii, "string", "string", counts_size=True),
-    _method("upperAscii", texts.upper_ascii, "string", "string", counts_size=True),
-    _method("trim", texts.trim, "string", "string", counts_size=True),
-    _method("format", formats.format_text, "string list", "string", counts_size=True, wants_scope=True),
+    _declare("hasValue", has_value, "optional_type", "bool"),
+    _declare("value", value_of, "optional_type", "dyn"),
+    _declare("orValue", or_value, "optional_type dyn", "dyn"),
+    _declare("or", or_other, "optional_type optional_type", "optional_type"),
+    _declare("contains", texts.contains, "string string", "bool"),
+    _declare("startsWith", texts.starts_with, "string string", "bool"),
+    _declare("endsWith", texts.ends_with, "string string", "bool"),
+    _declare("charAt", texts.char_at, "string int", "string"),
+    _declare("indexOf", texts.index_of, "string string int", "int", 2),
+    _declare("lastIndexOf", texts.last_index_of, "string string int", "int", 2),
+    _declare("join", texts.join, "list string", "string", 1, counts_size=True),
+    _declare("split", texts.split, "string string int", "list", 2, counts_size=True),
+    _declare("replace", texts.replace, "string string string int", "string", 3, counts_size=True),
+    _declare("substring", texts.substring, "string int int", "string", 2, counts_size=True),
+    _declare("lowerAscii", texts.lower_ascii, "string", "string", counts_size=True),
+    _declare("upperAscii", texts.upper_ascii, "string", "string", counts_size=True),
+    _declare("trim", texts.trim, "string", "string", counts_size=True),
+    _declare("format", formats.format_text, "string list", "string", counts_size=True, wants_scope=True),
     _regex("replace", patterns.replace, "string string string int", "string", min_arguments=3, counts_size=True),
     _regex("extract", patterns.extract, "string string", "optional_type"),
     _regex("extractAll", patterns.extract_all, "string string", "list"),
-    Function("sum", lists.total, ("list",), style="both", wants_scope=True, wants_meter=True),
+    Function("sum", lists.total, ("list",), wants_scope=True, wants_meter=True),
     *(
-        Function(name, call, ("dyn",), "dyn", 1, "both", wants_scope=True, wants_meter=True, variadic=True)
+        Function(name, call, ("dyn",), "dyn", 1, wants_scope=True, wants_meter=True, variadic=True)
         for name, call in (("min", lists.minimum), ("max", lists.maximum))
     ),
     _of_list("sort", lists.sort, "list", "list"),
@@ -296,12 +294,12 @@ _STANDARD_FUNCTIONS: Final = [
     _of_list("slice", lists.slice_of, "list int int", "list"),
     _of_list("reverse", lists.reverse, "string|list", "dyn"),
     Function("lists.range", lists.number_range, ("int",), "list", wants_meter=True),
-    _method("merge", lists.merge, "map map", "map", wants_meter=True),
+    _declare("merge", lists.merge, "map map", "map", wants_meter=True),
     Function("uuid", uuid, (_SCALARS,), "string", 0, wants_scope=True, variadic=True),
-    _method("lower", cleansing.lower, "string", "string", counts_size=True),
-    _method("upper", cleansing.upper, "string", "string", counts_size=True),
-    _method("titleCase", cleansing.title_case, "string", "string", counts_size=True),
-    _method("squeeze", cleansing.squeeze, "string", "string", counts_size=True),
+    _declare("lower", cleansing.lower, "string", "string", counts_size=True),
+    _declare("upper", cleansing.upper, "string", "string", counts_size=True),
+    _declare("titleCase", cleansing.title_case, "string", "string", counts_size=True),
+    _declare("squeeze", cleansing.squeeze, "string", "string", counts_size=True),
     Function("phone", cleansing.phone, ("string", "string"), "string"),
     Function("iban", cleansing.iban, ("string",), "string"),
     Function("isIban", cleansing.is_iban, ("string",), "bool"),

@@ -80,6 +80,8 @@ def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str]]:
         operand = compiler.value(node.operand)
     else:  # `all` of nothing is true, which a message without the list must not become
         use = {**repeated.loop_use(node), "only_copies": only_copies(node)}
+        if node.name in FOLDS and not use["as_key"]:
+            use["kind"] = "list"
         operand = repeated.listed(compiler, node.operand, may_be_absent=node.name != "all", **use)
     repeated.refuse_several(compiler, node.operand, "None")
     items = compiler.assign(f"{items_function}({operand}, {compiler.meter()})", node.operand)

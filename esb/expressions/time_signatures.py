@@ -27,7 +27,7 @@ def time_functions(zone: tzinfo, format: ConfigFormat, holidays: Holidays) -> di
         def at_place(place: str) -> Any:
             return method(DateFunctions(zone, format, place))
 
-        return Function(name, method(dates), tuple(types.split()), result, least, "both", call_at_place=at_place)
+        return Function(name, method(dates), tuple(types.split()), result, least, call_at_place=at_place)
 
     def getter(name: str) -> Function:
         return noting(name, lambda of: of.getter(name), "timestamp|day|duration|string string", "int", 1)
@@ -38,13 +38,13 @@ def time_functions(zone: tzinfo, format: ConfigFormat, holidays: Holidays) -> di
         noting("formatDate", lambda of: of.format_date, f"{_DAY} string string string", "string", 2),
         noting("timestamp", lambda of: of.timestamp, "string|int|decimal|timestamp|day string", "timestamp", 1),
         *map(getter, GETTERS),
-        Function("addDays", calendar.add_days, (_DAY, _COUNT), day, style="both"),
-        Function("addMonths", calendar.add_months, (_DAY, _COUNT), day, style="both"),
-        Function("addWorkdays", calendar.add_workdays, (_DAY, _COUNT, "string"), day, 2, "both", wants_meter=True),
-        Function("daysBetween", calendar.days_between, (_DAY, _DAY), "int", style="both"),
-        Function("startOfMonth", calendar.start_of_month, (_DAY,), day, style="both"),
-        Function("endOfMonth", calendar.end_of_month, (_DAY,), day, style="both"),
-        Function("toMillis", calendar.to_millis, (_DAY,), "int", style="both"),
-        Function("fromMillis", calendar.from_millis, (_COUNT,), "timestamp", style="both"),
+        Function("addDays", calendar.add_days, (_DAY, _COUNT), day),
+        Function("addMonths", calendar.add_months, (_DAY, _COUNT), day),
+        Function("addWorkdays", calendar.add_workdays, (_DAY, _COUNT, "string"), day, 2, wants_meter=True),
+        Function("daysBetween", calendar.days_between, (_DAY, _DAY), "int"),
+        Function("startOfMonth", calendar.start_of_month, (_DAY,), day),
+        Function("endOfMonth", calendar.end_of_month, (_DAY,), day),
+        Function("toMillis", calendar.to_millis, (_DAY,), "int"),
+        Function("fromMillis", calendar.from_millis, (_COUNT,), "timestamp"),
     ]
     return {function.name: function for function in functions}

@@ -111,6 +111,7 @@ def test_an_average_reads_texts_with_the_decimal_mark_of_the_file() -> None:
         "body.Order.Line.first().Sku",
         "body.Order.Line.last().Tag.first()",
         "body.Order.Qty.avg()",
+        "body.Order.Line.reduce(all, l, [], all + [l]).size()",
         "[body.Order.Qty.take(1), body.Order.Line.chunk(2).size()]",
         "body.Order.Line.maxBy(l, l.Sku).Tag.join()",
         "body.Order.Line.distinctBy(l, l.Sku).map(l, l.Tag.last())",

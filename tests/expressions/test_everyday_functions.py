@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 from support.expression_scope import ENVIRONMENT, SCOPE, error, finding, value
-from support.small_configs import BEGIN, lint_messages, registry
+from support.small_configs import BEGIN, lint_messages, loaded, registry
 
+from esb.config.tools.affected_routes import affected_routes
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions import Environment
 from esb.message.config_format import FORMATS, ConfigFormat
@@ -154,3 +155,9 @@ def test_the_check_knows_the_secrets_of_a_signature(key: str, codes: list[str]) 
     route = f'[route.a]\nfrom = {{ memory = "in" }}\ndo = {do}\nto = ["erp"]\n'
     lines = lint_messages(f'{BEGIN}[secrets]\nhmac_shop = "env:SHOP"\n{route}')
     assert [line.removeprefix("warning ").split()[1] for line in lines] == codes
+
+
+def test_another_key_of_a_signature_affects_the_routes() -> None:
+    route = '[route.a]\nfrom = { memory = "in" }\nto = ["erp"]\n'
+    before, after = (loaded(f'{BEGIN}[secrets]\nhmac_shop = "env:{name}"\n{route}') for name in "AB")
+    assert affected_routes(before, after) == {"a"}

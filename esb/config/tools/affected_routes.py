@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from esb.config.model import Config, Place
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, steps_before_delivery
+from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.plugin.option_types import Secret
 
 
@@ -97,7 +98,9 @@ def _shared_settings(config: Config) -> Any:
     """The settings that can influence every route, such as the variables that expressions use."""
     bus = config.bus
     values = config.format, config.var, config.namespaces, config.lookups, config.decisions, config.holiday_files
-    return *values, config.defaults, bus.name, bus.time_zone, bus.budget, config.stopped_routes, config.absent_targets
+    signing = {name: reference for name, reference in config.secrets.items() if name.startswith(SIGNING_PREFIX)}
+    of_bus = bus.name, bus.time_zone, bus.budget
+    return *values, signing, config.defaults, *of_bus, config.stopped_routes, config.absent_targets
 
 
 def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
