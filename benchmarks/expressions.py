@@ -3,11 +3,12 @@
 Bars: at least 50 times the faster of the two at 2 kB, cost independent of the body's size, 1000 constant cases within
 twice of 10. A message comes as a plain tree, so an engine that wants its own values converts them for every message;
 the rows "converted before" leave that out, as if one message were asked again and again. Ends with 1 when a bar is not
-reached.
+reached. `FORMAT=1` in the environment measures the rules of `esb = 1`.
 """
 
 from __future__ import annotations
 
+import os
 import platform
 import statistics
 import sys
@@ -19,7 +20,9 @@ import cel
 import celpy
 
 from esb.expressions import Environment
+from esb.message.config_format import ConfigFormat
 
+FORMAT = int(os.environ.get("FORMAT", "2"))
 PREDICATE = 'body.Order.Country in ["DE", "AT", "CH"] && body.Order.Lines.size() >= 3 && header["x-channel"] != "test"'
 ROUNDS = 5
 SECONDS = 0.06
@@ -55,7 +58,7 @@ def measure(calls: Mapping[str, Callable[[], object]]) -> dict[str, float]:
 
 def engines(scope: dict[str, Any]) -> dict[str, Callable[[], object]]:
     """The predicate, compiled by each."""
-    ours = Environment().compile(PREDICATE)
+    ours = Environment(format=ConfigFormat(FORMAT)).compile(PREDICATE)
     rust, context = cel.compile(PREDICATE), cel.Context(scope)
     environment = celpy.Environment()
     python = environment.program(environment.compile(PREDICATE))
@@ -71,7 +74,7 @@ def engines(scope: dict[str, Any]) -> dict[str, Callable[[], object]]:
 
 def choices(count: int) -> dict[str, Callable[[], object]]:
     """Case lists that compare one expression with constants, and ones that do not; the last case is the true one."""
-    environment = Environment()
+    environment = Environment(format=ConfigFormat(FORMAT))
     constants = environment.compile_cases([f'body.partner == "P{number}"' for number in range(count)])
     predicates = environment.compile_cases([f"body.n == {number} && body.n >= 0" for number in range(count)])
     scope = {"body": {"partner": f"P{count - 1}", "n": count - 1}}
@@ -79,7 +82,9 @@ def choices(count: int) -> dict[str, Callable[[], object]]:
 
 
 def main() -> int:
-    print(f"Python {platform.python_version()}, {platform.machine()}; median of {ROUNDS} interleaved rounds\n")
+    print(
+        f"Python {platform.python_version()}, {platform.machine()}, format {FORMAT}; median of {ROUNDS} rounds\n"
+    )
     found = {size: measure(engines({"body": body(size), "header": {"x-channel": "edi"}})) for size in SIZES}
     print(f"{'microseconds a predicate':<30}{'2 kB':>10}{'200 kB':>12}{'slower at 2 kB':>18}")
     small, large = (found[size] for size in SIZES)

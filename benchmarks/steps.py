@@ -7,6 +7,7 @@ done by the library alone is measured beside it; if that alone is over the bar, 
 The `read` and the `write` are what the route without a step has too: their own cost is shown, and has no bar. Ends with
 1 when the bar is not reached, or when reading an HL7 result with its groups needs over 1.5 times the plain read; the
 argument `hl7` measures only that. (Open groups by the hundred thousand: rounds.py.)
+`FORMAT=1` in the environment measures a configuration with `esb = 1`.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ class Line(Struct, frozen=True):
 
 INTERCHANGE = b"UNB+UNOC:3+SHOP+MILL+260301:0930+7'UNH+1+ORDERS:D:96A:UN'BGM+220+4711'UNT+3+1'UNZ+1+7'"
 LINES: Mapping[str, Line] = {
-    "acknowledge": Line("{ acknowledge = 'contrl' }", "", "", body=INTERCHANGE),
+    "acknowledge": Line("{ acknowledge = 'contrl', counter = false }", "", "", body=INTERCHANGE),
     "answers": Line("""{ answers = '{body.Order["@id"]}' }"""),
     "ask": Line("{ ask = ['x'], with = '{body.Order.Country}', missing = 'null', into = 'body.said' }"),
     "cases": Line("{ cases = [{ when = 'has(body.Old)', do = [] }, { when = 'has(body.Order)', do = [] }] }"),
@@ -146,8 +147,8 @@ LINES: Mapping[str, Line] = {
     "write": Line(WRITE, READ, ""),
     "xslt": Line("{ xslt = 'maps/order.xsl' }", "", "", bare=lambda: parsed(etree.XSLT(etree.XML(SHEET)))),
 }
-CONFIG = """esb = 1
-[bus]
+FORMAT = int(os.environ.get("FORMAT", "2"))
+CONFIG = """[bus]
 name = "steps"
 plugins = "adapters"
 [defaults]
@@ -331,9 +332,9 @@ def new_keys() -> dict[str, str]:
 async def main() -> bool:
     if sys.argv[1:] == ["hl7"]:
         return hl7_groups()
-    print(f"Python {platform.python_version()}, {os.cpu_count()} cores, an order of {len(order(1))} bytes")
+    print(f"Python {platform.python_version()}, {os.cpu_count()} cores, format {FORMAT}, {len(order(1))} bytes")
     with tempfile.TemporaryDirectory(prefix="esb-steps-") as folder:
-        file = write_config(Path(folder), CONFIG + routes(), FILES | new_keys())
+        file = write_config(Path(folder), f"esb = {FORMAT}\n{CONFIG}{routes()}", FILES | new_keys())
         registry = load_plugins(file.parent / "adapters")
         costs = await stateless(file, registry)
         for name, found in sorted(costs.items(), key=lambda item: -item[1].whole):

@@ -21,12 +21,11 @@ _SECOND_BUDGET: Final = 100_000
 class Rule:
     """One place of an expression whose result may depend on the format. `place` is its text."""
 
-    __slots__ = ("_format", "_is_noted", "_place")
+    __slots__ = ("_format", "_place")
 
     def __init__(self, format: ConfigFormat, place: str) -> None:
         self._format = format
         self._place = place
-        self._is_noted = False
 
     @property
     def is_new(self) -> bool:
@@ -35,12 +34,11 @@ class Rule:
 
     def note(self, difference: str) -> None:
         """Records that format 2 gives another result here."""
-        self._is_noted = True
         self._format.note(difference, self._place)
 
     def note_if_absent(self, error: ExpressionError) -> ExpressionError:
         """Returns the error of an operand, which format 2 does not raise for an absent field."""
-        if not self._is_noted and is_absent(error):
+        if not self._format.is_noted(self._place) and is_absent(error):
             self.note("no value in comparisons")
         return error
 
@@ -49,10 +47,11 @@ class Rule:
         not silent."""
         if self.is_new:
             return new
+        is_noted, place = self._format.is_noted, self._place
 
         def watched(*arguments: Any) -> Any:
             result = old(*arguments)
-            if not self._is_noted and _differs(result, new, arguments):
+            if not is_noted(place) and _differs(result, new, arguments):
                 is_empty = difference in _COMPARISONS and any(map(has_no_value, arguments[1:3]))
                 self.note("no value in comparisons" if is_empty else difference)
             return result

@@ -182,12 +182,13 @@ def noting_differences_apart() -> Iterator[Mapping[tuple[str, str], None]]:
 class ConfigFormat:
     """The format of one configuration. In format 1 it collects the differences that messages have shown."""
 
-    __slots__ = ("noted", "on_note", "version")
+    __slots__ = ("_places", "noted", "on_note", "version")
 
     def __init__(self, version: int = 1) -> None:
         self.version: Final = version
         self.noted: dict[tuple[str, str], None] = {}
         """Each difference that a message has shown, with its place, in the order of their first occurrence."""
+        self._places: set[str] = set()
         self.on_note: Callable[[str, str], None] | None = None
         """Called once for each new entry of `noted`, in the thread that plans the message."""
 
@@ -195,6 +196,16 @@ class ConfigFormat:
         """Whether the rule of format 2 holds for this entry of `DIFFERENCES`."""
         assert difference in DIFFERENCES, difference
         return self.version >= 2
+
+    def is_noted(self, place: str) -> bool:
+        """Whether a difference is known at a place, so that the work of looking for one can be spared. A preview always
+        looks: it neither sees nor hides the notes of real messages."""
+        return place in self._places and _SHOWN_APART.get() is None
+
+    def forget(self) -> None:
+        """Lets the next message note every difference again."""
+        self.noted.clear()
+        self._places.clear()
 
     def note(self, difference: str, place: str) -> None:
         """Records that format 2 would have given a message another result. `place` is a text of the configuration,
@@ -205,5 +216,6 @@ class ConfigFormat:
             apart[difference, place] = None
         elif (difference, place) not in self.noted and len(self.noted) < MAX_NOTES:
             self.noted[difference, place] = None
+            self._places.add(place)
             if self.on_note is not None:
                 self.on_note(difference, place)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import traceback
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -102,7 +102,7 @@ class FormatNotes:
     def clear(self) -> None:
         """Forgets all notes, so that the next message makes them again."""
         self._notes.clear()
-        self._running.services.format.noted.clear()
+        self._running.services.format.forget()
 
 
 def _find_planned_message() -> tuple[str, str]:
@@ -120,19 +120,27 @@ def _list_lines(config: Config) -> Lines:
 
 def _locate(note: FormatNote, config: Config, lines: Lines) -> LocatedNote:
     """Finds the lines that are the text of a note, those of its route first. Without such a line the shortest one that
-    contains the text counts, and without that the route."""
+    contains the text counts, and without that a section."""
     own = {place[:2] for place in places_of_route(config, note.route)}
-    found = [(place, value) for place, value in lines if note.text in value]
+    part = note.text[:-1] if note.text.endswith("()") else note.text  # `translate()` names any call
+    found = [(place, value) for place, value in lines if part in value]
     found.sort(key=lambda line: (line[0][:2] not in own, len(line[1])))
     equal = [(place, value) for place, value in found if value.strip() == note.text.strip()]
     near = [(place, value) for place, value in found if place[:2] in own or place[0] != "route" or not note.route]
     found = equal or near[:1]
     text = one_line(Mask(config.bus.hide).text(note.text), MAX_PLACE_CHARS)
     problem = Problem(MESSAGE_WARNING, describe_difference(note.difference, text), severity="warning")
-    fallback: Place = ("route", note.route) if note.route in config.routes else ("esb",)
-    places = [place for place, _ in found] or [fallback]
+    places = [place for place, _ in found] or [_find_section(note, config)]
     problems = [config.locate(place, problem) for place in places[:MAX_NOTES]]
     return LocatedNote(frozenset((place[:2], value) for place, value in found), problems)
+
+
+def _find_section(note: FormatNote, config: Config) -> Place:
+    """The section that a text such as `lookup.countries` names, else the route, else the line of the format."""
+    kind, name, *_ = *note.text.split("."), ""
+    if isinstance(sections := config.raw_values.get(kind), Mapping) and name in sections:
+        return kind, name
+    return ("route", note.route) if note.route in config.routes else ("esb",)
 
 
 def format_title(note: FormatNote) -> str:

@@ -123,9 +123,8 @@ class Write:
     def _with_numbers(self, numbers: CopiedNumbers, tree: Any, message: Message) -> Any:
         if self._config_format.applies("copied_numbers"):
             return numbers.convert(tree, message)
-        if numbers.convert(tree, message) is not tree:
+        if not self._config_format.is_noted(self._place) and numbers.convert(tree, message) is not tree:
             self._config_format.note("copied_numbers", self._place)
-            self._numbers = None  # it is noted once, and the search takes time
         return tree
 
     def _can_reuse(self, read: Codec) -> bool:

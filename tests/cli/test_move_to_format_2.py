@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
+from esb.routing.dry_run.explain import example_message, explain
+from esb.routing.dry_run.replan import Replanner
 from esb.runtime import canary_control
 from esb.runtime.config_versions import promote
 from esb.store import OperatorAction
@@ -65,3 +68,22 @@ async def test_a_canary_tries_format_2_and_is_promoted(tmp_path: Path) -> None:
         assert bus.targets["erp"].bodies == [b'{"total":10,"qty":4,"each":2.5}']
         await promote(bus.bus, OperatorAction(what="promote"))
         assert bus.bus.services.format.version == 2
+
+
+@pytest.mark.parametrize(
+    ("steps", "body"),
+    [
+        ('{ read = "json" }, { keep = "body.total / body.qty > 1", reason = "cheap" }', ODD),
+        ('{ read = "xml" }, { map = "row" }, { write = "csv", decimal = ",", delimiter = ";" }', "<a><n>1.50</n></a>"),
+    ],
+)
+async def test_a_preview_and_a_real_message_do_not_hide_a_difference_from_each_other(steps: str, body: str) -> None:
+    text = re.sub("do = .*", f"do = [{steps}]", CONFIG) + '[map.row]\nn = "body.a.n"\n'
+    async with open_harness(text) as bus:
+        live = Replanner(bus.bus.config, bus.bus.planners.all(), bus.bus.services.codec, bus.bus.watchdog)
+        for notes in (0, 1):
+            explained = await explain(live, example_message("orders", body.encode(), {}, 0.0))
+            assert [line.kind for line in explained.lines].count("format") == 1
+            assert len(bus.bus.format_notes.list_open()) == notes
+            await bus.send("orders", body)
+            await bus.settled()

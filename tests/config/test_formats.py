@@ -135,6 +135,6 @@ def test_eval_uses_the_time_zone_of_the_configuration_beside_it(
 def test_the_rules_of_the_house_have_the_format_of_the_configuration(
     version: int, exit_code: int, tmp_path: Path
 ) -> None:
-    rule = "[rule.half]\ncheck = 'dyn(1) / dyn(2) > 0'\n"
+    rule = "[rule.plain]\ncheck = '!has(route.about)'\n"
     file = write_config(tmp_path, f"esb = {version}\n{PLAIN}", {"policy.toml": rule})
     assert CliRunner().invoke(esb, ["check", str(file)]).exit_code == exit_code

@@ -47,14 +47,14 @@ class DiffersOptions(Struct, frozen=True):
 
 
 class Differs:
-    """A step that shows a difference for each message with the field `odd`. `upper` names a text that no file has."""
+    """A step that shows a difference for each message with the field `odd`. `swap` names a text that no file has."""
 
     def __init__(self, text: str, format: ConfigFormat) -> None:
         self._text, self._format = text, format
 
     def apply(self, message: Message) -> Sequence[Message]:
         if "odd" in message.body:
-            self._format.note("division", self._text.upper() if "upper" in message.body else self._text)
+            self._format.note("division", self._text.swapcase() if "swap" in message.body else self._text)
         return [message]
 
 
@@ -122,6 +122,17 @@ async def test_a_note_from_another_thread_arrives() -> None:
         assert line.startswith("! A message would get another result with esb = 2: routes.toml:8 W480 body.a ")
 
 
+@pytest.mark.parametrize(
+    ("text", "place"), [("target.erp", "target.erp"), ("log()", "route.orders.do.2.log"), ("other", "route.orders")]
+)
+async def test_a_note_is_found_by_its_section_its_function_or_its_route(text: str, place: str) -> None:
+    config = CONFIG.replace('"body.a / body.b" }', f'"{text.upper()}" }}, {{ log = "log(1)" }}')
+    async with running(config) as bus:
+        await bus.send("orders", '{"odd": 1, "swap": 1}')
+        [reason] = await reasons(bus)
+        assert reason.endswith(f'at = "{place}"')
+
+
 async def test_the_problems_of_several_workers_become_one() -> None:
     responses = []
     for number in (1, 2):
@@ -160,8 +171,8 @@ async def test_explain_names_the_difference_and_makes_no_problem() -> None:
         (ODD, "body.a / body.b", "body.a / body.b / 2", []),
         (ODD, "body.a / body.b", "body.c", []),
         (ODD, "esb = 1", "esb = 2", []),
-        ('{"odd": 1, "upper": 1}', "[target.erp]", "# more\n[target.erp]", ["routes.toml:7"]),
-        ('{"odd": 1, "upper": 1}', "body.a / body.b", "body.c", []),
+        ('{"odd": 1, "swap": 1}', "[target.erp]", "# more\n[target.erp]", ["routes.toml:7"]),
+        ('{"odd": 1, "swap": 1}', "body.a / body.b", "body.c", []),
     ],
 )
 async def test_a_problem_survives_a_reload_until_its_line_or_the_format_changes(
