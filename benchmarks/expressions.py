@@ -82,9 +82,7 @@ def choices(count: int) -> dict[str, Callable[[], object]]:
 
 
 def main() -> int:
-    print(
-        f"Python {platform.python_version()}, {platform.machine()}, format {FORMAT}; median of {ROUNDS} rounds\n"
-    )
+    print(f"Python {platform.python_version()}, {platform.machine()}, format {FORMAT}; median of {ROUNDS} rounds\n")
     found = {size: measure(engines({"body": body(size), "header": {"x-channel": "edi"}})) for size in SIZES}
     print(f"{'microseconds a predicate':<30}{'2 kB':>10}{'200 kB':>12}{'slower at 2 kB':>18}")
     small, large = (found[size] for size in SIZES)

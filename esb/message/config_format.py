@@ -144,6 +144,18 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "`ns2:Company`",
         "the prefix of `[namespaces]`",
     ),
+    "xslt_version": Difference(
+        "XSLT",
+        '`<xsl:value-of select="Line/Sku"/>` for two lines, with `version="2.0"` and nothing else of XSLT 2.0',
+        "`A`, by XSLT 1.0, with a warning",
+        "`A B`; an error without saxonche",
+    ),
+    "xslt_unknown_parts": Difference(
+        "XSLT",
+        '`separator`, `upper-case()` or a function of `msxsl:script` in a stylesheet with `version="1.0"`',
+        "a warning; it is ignored, or the message fails",
+        "an error of `esb check`",
+    ),
     # -- defaults
     "typed_times": Difference(
         "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"

@@ -158,6 +158,8 @@ class Services(Protocol):
 
     def resource(self, path: str, /) -> Path: ...
 
+    def stylesheet(self, path: str, /) -> Any: ...
+
     def function(self, reference: str, /) -> Callable[..., Any]: ...
 
     def listener(self, name: str, /) -> Any: ...
@@ -322,6 +324,10 @@ class Context(Struct, frozen=True, kw_only=True):
         """A file beside the configuration, such as a stylesheet. It is stored with the configuration's version. Raises
         OptionError."""
         return self.services.resource(str(self.folder / path))
+
+    def stylesheet(self, path: str) -> Any:
+        """A stylesheet with the files that it includes (esb.config.xslt.stylesheet.Stylesheet). Raises OptionError."""
+        return self.services.stylesheet(str(self.folder / path))
 
     def function(self, reference: str) -> Callable[..., Any]:
         """The function `MODULE:FUNCTION` in the folder of `[bus] plugins`. Raises OptionError."""

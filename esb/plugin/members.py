@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.errors import OptionError, describe
+from esb.errors import OptionError, Problem, describe
 from esb.message.message import Message
 from esb.plugin.effects import StepEffect
 from esb.plugin.old_names import OLD_NAMES
@@ -145,6 +145,8 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """The `programs` of its `Context.text_template`. `esb check` finds the unset variables in them."""
     add_reads: Callable[[Any], None] | None = None
     """The `add_reads` of its `Context.text_template`. With it esb names the template's unused and misspelt fields."""
+    config_warnings: Sequence[Problem] = ()
+    """Problems with `severity="warning"` that the step has found while it was opened. `esb check` shows them."""
     allows_bad: Callable[[int, int], bool] | None = None
     """A split: whether a message goes on when so many of its parts, out of so many, would be quarantined."""
     key_ends: Callable[[], Mapping[str, float]] | None = None
@@ -154,6 +156,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
         "blocking": _TRUTH, "foreign": _TRUTH, "stores_bodies": _TRUTH, "contract": _CONTRACT,
         "explain_result": _METHOD, "fields_read": _METHOD, "allows_bad": _METHOD, "key_ends": _METHOD,
         "apply_with_version": _METHOD, "add_reads": _METHOD,
+        "config_warnings": Rule("a list", lambda value: isinstance(value, list)),
         "apply_with_notes": _METHOD, "programs": Rule("a list", lambda value: isinstance(value, list)),
     }  # fmt: skip
 

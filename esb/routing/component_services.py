@@ -430,6 +430,14 @@ class BusServices(Services):
             raise OptionError("", f'file not found: "{found.relative_to(folder)}"', code="E121")
         return found
 
+    def stylesheet(self, path: str, /) -> Any:
+        from esb.config.xslt.stylesheet import read_stylesheet
+
+        try:
+            return read_stylesheet(self.resource(path), self.config.folder)
+        except ValueError as error:
+            raise OptionError("", f"no stylesheet: {error}", code="E234") from error
+
     def function(self, reference: str, /) -> Callable[..., Any]:
         return self.registry.function(reference)
 

@@ -35,14 +35,16 @@ class Contract(Protocol):
     name: str
     kind: str
     order: ElementOrder | None
+    checks_xml: bool
+    warnings: Sequence[Problem]
 
     def check(self, message: Message, formats: bool, /) -> Sequence[Problem]: ...
 
 
 class CheckOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`contract` is `NAME@VERSION`: the file `contracts/NAME@VERSION` with `.json .xsd .avsc .proto` or `.toml`. Or
-    it is `NAME`: the versions that `contracts/NAME.toml` accepts. With `formats` the `format` of JSON Schema is checked
-    too (date, email, ...)."""
+    """`contract` is `NAME@VERSION`: the file `contracts/NAME@VERSION` with `.json .xsd .sch .xslt .avsc .proto` or
+    `.toml`. Or it is `NAME`: the versions that `contracts/NAME.toml` accepts. With `formats` the `format` of JSON
+    Schema is checked too (date, email, ...)."""
 
     contract: str
     formats: bool = False
@@ -58,6 +60,8 @@ class Check:
         self, contract: Contract, formats: bool = False, target: str = "", codecs: Mapping[str, Codec] | None = None
     ) -> None:
         self.contract = contract
+        self.config_warnings = list(contract.warnings)
+        self.blocking = contract.kind == "sch"
         self._formats = formats
         self._target = target
         self._codecs = codecs
@@ -87,7 +91,7 @@ class Check:
     def _body_to_check(self, message: Message) -> Message:
         """Returns the message with the tree to check. Encoded bytes are decoded again, except for CSV and formats that
         only their `write` step can decode: there the tree before encoding is checked."""
-        if self._codecs is None or type(message.body) is not bytes or self.contract.kind == "xsd":
+        if self._codecs is None or type(message.body) is not bytes or self.contract.checks_xml:
             return message
         format = next((name for name in _FORMATS if name in message.media_type), "json")
         if message.tree is not None and (format == "csv" or format not in message.media_type):
@@ -163,7 +167,7 @@ def esb_steps() -> Iterable[Component[Any]]:
         Component(
             kind="step",
             name="check",
-            about="Checks the message against a contract: JSON Schema, XML Schema, Avro, Protobuf or field list.",
+            about="Checks the message against a contract: JSON Schema, XSD, Schematron, Avro, Protobuf or field list.",
             options=CheckOptions,
             main="contract",
             open=_open,

@@ -1,4 +1,4 @@
-"""The step `xslt`: transforms XML with XSLT 1.0. Stylesheets read only `contracts/` and `maps/`, and no network."""
+"""The step `xslt`: transforms XML with XSLT. Stylesheets read only `contracts/` and `maps/`, and no network."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _open(options: XsltOptions, context: Context) -> AbstractAsyncContextManager
 XSLT = Component(
     kind="step",
     name="xslt",
-    about="Transforms XML by an XSLT 1.0 stylesheet",
+    about="Transforms XML by a stylesheet in XSLT 1.0, 2.0 or 3.0",
     options=XsltOptions,
     main="stylesheet",
     reach=lambda options: Reach(reads=[options.stylesheet]),

@@ -210,6 +210,10 @@ def test_the_job_xml_orders_by_content(reader: Reader) -> None:
         posted(ledger, 1)
 
 
+def test_the_job_e_invoice(reader: Reader) -> None:
+    job(reader, "e-invoice")
+
+
 def test_the_job_host_export_to_json(reader: Reader) -> None:
     job(reader, "host-export-to-json")
 

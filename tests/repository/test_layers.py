@@ -47,11 +47,13 @@ IMPORTED_LATE = (
     "esb.cluster.nodes.group_node",
     "esb.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",
+    "esb.config.contracts.schematron_checker",
     "esb.config.contracts.xsd_checker",
     "esb.config.contracts.xsd_converter",
     "esb.network.callers.ldap_session",
     "esb.testing.config_tests",
     "esb.testing.harness",
+    "esb.config.xslt.stylesheet",
 )
 """They load a large library or many modules, and so are imported when a configuration needs them."""
 

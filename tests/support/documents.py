@@ -187,9 +187,9 @@ class Reader:
             text = re.sub(rf"\b{word}\b", lambda _, value=value: value, text)
         for port, free in self.ports.items():
             text = text.replace(f":{port}", f":{free}")
-        if re.search(r"\bID\b", text):
+        if re.search(r"(?<!cbc:)\bID\b", text):  # cbc:ID is an element of UBL
             assert self.newest, f"{text}: no id was printed before"
-            text = re.sub(r"\bID\b", self.newest, text)
+            text = re.sub(r"(?<!cbc:)\bID\b", self.newest, text)
         return text
 
     def follow(self, block: Block) -> list[CommandOutput]:

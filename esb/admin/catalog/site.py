@@ -144,7 +144,7 @@ def _describe_versions(contract: Contract) -> list[Mapping[str, Any]]:
     if isinstance(contract, VersionedContract):
         return [item for version in contract.versions for item in _describe_versions(version.contract)]
     schema, schemas = export_contract(contract)
-    if contract.kind == "xsd":
+    if contract.checks_xml:
         text = contract.files[0].read_bytes().decode("utf-8-sig", "replace")
     else:
         text = json.dumps(

@@ -16,8 +16,10 @@ from esb.redaction import one_line
 _IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
-Kind = Literal["json", "xsd", "toml", "avsc", "proto"]
-"""JSON Schema, XML Schema, a field list, an Avro schema, a Protobuf schema."""
+Kind = Literal["json", "xsd", "toml", "avsc", "proto", "sch"]
+"""JSON Schema, XML Schema, a field list, an Avro schema, a Protobuf schema, Schematron."""
+SCHEMATRON_SUFFIXES: Final = (".sch", ".xsl", ".xslt")
+"""The source of Schematron, and its compiled form."""
 
 
 class Checker(Protocol):
@@ -35,7 +37,13 @@ class Contract:
     """One contract."""
 
     def __init__(
-        self, name: str, kind: Kind, files: Sequence[Path], checker: Checker, order: ElementOrder | None = None
+        self,
+        name: str,
+        kind: Kind,
+        files: Sequence[Path],
+        checker: Checker,
+        order: ElementOrder | None = None,
+        warnings: Sequence[Problem] = (),
     ) -> None:
         self.name = name
         self.kind = kind
@@ -48,6 +56,10 @@ class Contract:
         JSON Schema, or with a class in a field list."""
         self.order = order
         """The order of elements, if the contract is an XML Schema."""
+        self.checks_xml = kind in ("xsd", "sch")
+        """Whether it checks the XML itself, and not the tree."""
+        self.warnings = tuple(warnings)
+        """The parts of its files that are not checked as they are meant, for `esb check`."""
         self._checker = checker
 
     def check(self, message: Message, formats: bool = False) -> list[Problem]:

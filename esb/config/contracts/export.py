@@ -39,14 +39,14 @@ Schemas = dict[str, Any]
 def export_contract(contract: Contract) -> tuple[Any, Schemas]:
     """The schema of a body, and the schemas that it refers to, by name.
 
-    The schema is empty when it cannot be exported: for an XML Schema, for an invalid file, and for files that have
+    The schema is empty when it cannot be exported: for a contract of XML, for an invalid file, and for files that have
     changed since they were loaded, because messages are checked against the old ones.
     """
     if isinstance(contract, VersionedContract):
         versions = [(version, *export_contract(version.contract)) for version in contract.versions]
         schemas = {name: schema for _, _, inner in versions for name, schema in inner.items()}
         return {"anyOf": [schema for _, schema, _ in versions]}, schemas
-    if contract.kind == "xsd" or hash_files(contract.files) != contract.hash:
+    if contract.checks_xml or hash_files(contract.files) != contract.hash:
         return {}, {}
     with suppress(ValueError, OSError, ConfigError):
         return _export_single(contract)

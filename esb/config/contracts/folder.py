@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from esb.config.contracts import openapi
-from esb.config.contracts.contract import Contract
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES, Contract
 from esb.config.contracts.field_checker import FieldChecker
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.contracts.field_list_parser import read_field_list
-from esb.config.contracts.schema_expander import SUFFIXES
+from esb.config.contracts.schema_expander import contract_files, is_contract
 from esb.config.contracts.versions import VersionedContract, accepted_versions, read_version_policy
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment
@@ -34,7 +34,7 @@ class ContractFolder:
     def names(self) -> list[str]:
         """All contracts as `NAME@VERSION`, sorted."""
         files = self.folder.iterdir() if self.folder.is_dir() else ()
-        return sorted({file.stem for file in files if file.suffix in SUFFIXES and _NAME.fullmatch(file.stem)})
+        return sorted({file.stem for file in files if _NAME.fullmatch(file.stem) and is_contract(file)})
 
     def warnings(self, name: str) -> Sequence[Problem]:
         """The warnings of a field list. There are none for another contract, or for an invalid one."""
@@ -56,8 +56,19 @@ class ContractFolder:
         """Loads a contract. Raises OptionError when it does not exist or is invalid, and ConfigError with all errors of
         a field list."""
         if name not in self._loaded:
-            self._loaded[name] = self._load(name)
+            self._loaded[name] = contract = self._load(name)
+            contract.warnings += self._unused_rules(contract)
         return self._loaded[name]
+
+    def _unused_rules(self, contract: Contract) -> tuple[Problem, ...]:
+        """Warns of Schematron that has the name of a contract of another kind."""
+        files = (self.folder / f"{contract.name}{suffix}" for suffix in SCHEMATRON_SUFFIXES if contract.kind != "sch")
+        hint = "give the rules a name and a check of their own"
+        return tuple(
+            Problem("W424", f"{file.name} is not checked, only {contract.files[0].name}", hint, severity="warning")
+            for file in files
+            if file.is_file() and is_contract(file)
+        )
 
     def _load(self, name: str) -> Contract:
         """A checker is imported with its first contract, because its library takes megabytes of memory."""
@@ -74,7 +85,7 @@ class ContractFolder:
             )
             hint = f'did you mean "{similar[0]}"?' if similar else 'write NAME@VERSION, "partner-order@1"'
             raise OptionError("", f'"{name}" is not a contract', hint, code="E232")
-        files = [file for suffix in SUFFIXES if (file := self.folder / f"{name}{suffix}").is_file()]
+        files = contract_files(self.folder, name)
         if not files:
             raise OptionError("", f'there is no contract "{name}" in contracts/', self._suggest(name), code="E232")
         if len(files) > 1:
@@ -97,6 +108,10 @@ class ContractFolder:
                 from esb.config.contracts.json_checker import proto_contract
 
                 return proto_contract(name, files[0])
+            case suffix if suffix in SCHEMATRON_SUFFIXES:
+                from esb.config.contracts.schematron_checker import schematron_contract
+
+                return schematron_contract(name, files[0], str(self._environment.zone))
         return Contract(
             name, "toml", files, FieldChecker(read_field_list(files[0], self._environment), self._environment, name)
         )

@@ -15,6 +15,7 @@ from esb.config.contracts.avro import AvroSchema
 from esb.config.contracts.cell_limits import LIMITS, has_limit_for_texts, readings_of
 from esb.config.contracts.contract import Contract, field_path, has_cells
 from esb.config.contracts.openapi import load_schema
+from esb.config.contracts.other_versions import ignored_keywords
 from esb.config.contracts.proto import ProtoSchema
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 from esb.config.contracts.sensitive_fields import sensitive_properties
@@ -52,7 +53,10 @@ def json_contract(name: str, file: Path) -> Contract:
     except (ValueError, jsonschema_rs.ReferencingError) as error:
         message = folder.first_error or one_line(str(error).split("\n")[0], 200)
         raise OptionError("", f"{file.name} is not a JSON Schema that can be used: {message}", code="E233") from error
-    return Contract(name, "json", folder.files, checker)
+    hint = 'name the draft that is meant in "$schema": 04, 06, 07, 2019-09 or 2020-12'
+    found = dict.fromkeys(f"{item.name}: {text}" for item in folder.files for text in ignored_keywords(read_json(item)))
+    warnings = [Problem("W423", text, hint, severity="warning") for text in found]
+    return Contract(name, "json", folder.files, checker, warnings=warnings)
 
 
 def openapi_contract(folder: Path, name: str) -> Contract:

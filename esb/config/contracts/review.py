@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.avro import AvroSchema, SchemaResolution
 from esb.config.contracts.compatibility import Incompatibility, SchemaComparison
-from esb.config.contracts.contract import Contract, field_path
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES, Contract, field_path
 from esb.config.contracts.field_list import is_blocking
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.folder import ContractFolder
@@ -97,7 +97,7 @@ def _check_sample(contract: Contract, file: Path, codec: Callable[[str], Codec])
     """The problems of a sample file. A file that cannot be decoded is invalid."""
     data, format = file.read_bytes(), file.suffix.removeprefix(".")
     try:
-        body = data if contract.kind == "xsd" else codec(format).decode(data).tree
+        body = data if contract.checks_xml else codec(format).decode(data).tree
         message = Message(
             uid="", route="", accepted_at=0.0, body=body, raw=data, headers=Headers(), format=format, media_type=format
         )
@@ -148,6 +148,10 @@ def find_incompatibilities(folder: Path, old: str, new: str) -> Iterator[tuple[s
     """The incompatibilities of two contracts. `backward`: the new one refuses messages that are valid by the old one;
     `forward`: the other way round. Raises ConfigError, ValueError or OSError when one of them cannot be read."""
     contracts = [find_schema(folder, name) for name in (old, new)]
+    if any(file.suffix in SCHEMATRON_SUFFIXES for file, _ in contracts):
+        unknown = Incompatibility("body", "has rules of Schematron, which cannot be compared", is_certain=False)
+        yield from (("backward", unknown), ("forward", unknown)) if old != new else ()
+        return
     if all(file.suffix == ".avsc" for file, _ in contracts):
         yield from _avro_incompatibilities(*(AvroSchema(read_json(file)) for file, _ in contracts))
         return

@@ -8,13 +8,14 @@ from typing import Any, Final
 from urllib.parse import urljoin
 
 from esb.config.contracts.avro import AvroSchema
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.openapi import load_schema, split_name
 from esb.config.contracts.proto import ProtoSchema
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 
-SUFFIXES: Final = (".json", ".xsd", ".toml", ".avsc", ".proto")
-"""JSON Schema, XML Schema, a field list, an Avro schema, a Protobuf schema."""
+SUFFIXES: Final = (".json", ".xsd", ".toml", ".avsc", ".proto", *SCHEMATRON_SUFFIXES)
+"""JSON Schema, XML Schema, a field list, an Avro schema, a Protobuf schema, Schematron."""
 ExpandedSchema = Mapping[str, Any]
 _MAX_DEPTH: Final = 40
 _ANNOTATIONS: Final = frozenset({"$id", "$schema", "$comment", "title", "description", "examples", "default", "$defs"})
@@ -37,10 +38,24 @@ def find_schema(folder: Path, name: str) -> tuple[Path, Any]:
     if split_name(name) is not None:
         schema, files = load_schema(folder, name)
         return files[0], schema
-    file = next((file for suffix in SUFFIXES if (file := folder / f"{name}{suffix}").is_file()), None)
-    if file is None:
+    files = contract_files(folder, name)
+    if not files:
         raise ValueError(f"there is no contract {name}")
-    return file, read_schema(file)
+    return files[0], read_schema(files[0])
+
+
+def contract_files(folder: Path, name: str) -> list[Path]:
+    """The files with the name of a contract. Schematron counts only without a file of another kind, and its source
+    before its compiled form."""
+    files = [file for suffix in SUFFIXES if (file := folder / f"{name}{suffix}").is_file()]
+    return [file for file in files if file.suffix not in SCHEMATRON_SUFFIXES] or files[:1]
+
+
+def is_contract(file: Path) -> bool:
+    """Whether a file is of a contract's kind. A stylesheet that writes no report of Schematron is a map."""
+    if file.suffix in (".xsl", ".xslt"):
+        return file.is_file() and b"http://purl.oclc.org/dsdl/svrl" in file.read_bytes()
+    return file.suffix in SUFFIXES
 
 
 def read_schema(file: Path) -> Any:
@@ -56,6 +71,8 @@ def read_schema(file: Path) -> Any:
             return AvroSchema(read_json(file)).to_json_schema()
         case ".proto":
             return ProtoSchema(file).to_json_schema()
+        case suffix if suffix in SCHEMATRON_SUFFIXES:
+            return {}  # rules declare no fields
     return read_field_list(file, None).to_json_schema()
 
 

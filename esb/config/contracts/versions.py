@@ -136,7 +136,8 @@ class VersionedContract(Contract):
         files = [file, *(path for version in versions for path in version.contract.files)]
         self.versions = tuple(versions)
         self.secret = frozenset[str]().union(*(version.contract.secret for version in versions))
-        super().__init__(name, newest.kind, files, self, newest.order)
+        warnings = [item for version in versions for item in version.contract.warnings]
+        super().__init__(name, newest.kind, files, self, newest.order, warnings)
 
     def check(self, message: Message, formats: bool = False) -> list[Problem]:
         """The problems of a message by the version with the fewest problems."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 from lxml import etree
 
 from esb.config.contracts.contract import Contract, field_path
+from esb.config.contracts.other_versions import features_of_xsd_1_1
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder
 from esb.errors import DecodeError, MessageError, OptionError, Problem
 from esb.message.message import Message
@@ -31,17 +33,28 @@ def xsd_contract(name: str, file: Path) -> Contract:
     try:
         schema = etree.XMLSchema(etree.fromstring(file.read_bytes(), parser, base_url=BASE_URI + file.name))
     except (etree.XMLSyntaxError, etree.XMLSchemaParseError, ValueError, OSError) as error:
-        message = folder.first_error or one_line(str(error), 200)
+        message = folder.first_error or _later_feature(folder) or one_line(str(error), 200)
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {message}", code="E233") from error
     if folder.first_error:  # libxml2 ignores an import that it cannot load
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {folder.first_error}", code="E233")
+    hint = "remove it if the schema means the same without it, and write other rules in Schematron"
+    warnings = [Problem("W423", found, hint, severity="warning")] if (found := _later_feature(folder)) else []
     order = ElementOrder(_read_schemas(folder.files))
-    return Contract(name, "xsd", folder.files, XsdChecker(schema), order)
+    return Contract(name, "xsd", folder.files, XsdChecker(schema), order, warnings)
 
 
 def _read_schemas(files: Sequence[Path]) -> list[etree._Element]:
     parser = etree.XMLParser(resolve_entities=False, no_network=True, load_dtd=False, recover=True)
     return [root for file in files if (root := etree.fromstring(file.read_bytes(), parser)) is not None]
+
+
+def _later_feature(folder: SchemaFolder) -> str:
+    """A sentence about the first part of XML Schema 1.1 in the files; "" when there is none."""
+    for file in folder.files:
+        with suppress(etree.XMLSyntaxError, OSError):
+            for feature in (found for root in _read_schemas([file]) for found in features_of_xsd_1_1(root)):
+                return f"{feature} of {file.name} is XML Schema 1.1, and esb checks by 1.0"
+    return ""
 
 
 class SchemaFolderResolver(etree.Resolver):
@@ -85,7 +98,7 @@ def xml_root(message: Message) -> etree._Element:
     return parse_xml(xml_bytes(message)) if root is None else root
 
 
-def xml_bytes(message: Message) -> bytes:
+def xml_bytes(message: Message, language: str = "an XML Schema") -> bytes:
     """The body as XML. Raises MessageError when it is a tree of another format."""
     body = message.body
     if type(body) is bytes:
@@ -93,7 +106,7 @@ def xml_bytes(message: Message) -> bytes:
     if not TREE_RULES[message.format].xml:
         origin = f"read as {message.format}" if message.format else "made by a map"
         hint = 'add { write = "xml" } before the check'
-        raise MessageError(f"an XML Schema needs XML, but the body is {origin}; {hint}", code="M233", place="body")
+        raise MessageError(f"{language} needs XML, but the body is {origin}; {hint}", code="M233", place="body")
     if not message.changed:
         return message.raw
     written: bytes = message.codec.encode(body, message.memory)

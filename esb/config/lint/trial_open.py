@@ -30,17 +30,17 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
     """Opens and closes every step with its codecs, maps and contracts; equal steps once. Nothing is started, and no
     target or source is opened. Returns the problems, ordered by place."""
     found: list[Problem] = []
-    results: dict[str, ConfigError | Sequence[Program]] = {}
+    results: dict[str, ConfigError | StepMembers] = {}
     given = GivenFields(config)
     for place, spec in distinct_steps(config):
         key = f"{spec.component.name} {spec.folder} {spec.options}"
         if key not in results:
             results[key] = await _try_open(spec, place, opener)
         result = results[key]
-        for error in [result] if isinstance(result, ConfigError) else unset_in_step(config, spec, result):
+        for error in [result] if isinstance(result, ConfigError) else _findings(config, spec, result):
             found += locate_option_error(spec, error, config) if isinstance(error, OptionError) else error.problems
-        found += () if isinstance(result, ConfigError) else given.warnings_of_step(spec, result)
-        found += () if isinstance(result, ConfigError) else _doubts_about_template(config, spec, result)
+        found += () if isinstance(result, ConfigError) else given.warnings_of_step(spec, _programs(result))
+        found += () if isinstance(result, ConfigError) else _doubts_about_template(config, spec, _programs(result))
     ordered = sorted(found, key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
     return list(dict.fromkeys(ordered))
 
@@ -56,17 +56,29 @@ def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[Pr
             yield config.locate((*spec.place, spec.component.name), problem, None)
 
 
-async def _try_open(spec: StepSpec, place: str, opener: ComponentOpener) -> ConfigError | Sequence[Program]:
-    """Opens a step. Returns its error, or the programs of its text template. Faulty expressions in its map and unknown
-    lookups are no error here: they were reported when the configuration was read."""
+def _programs(members: StepMembers) -> list[Program]:
+    return [program for program in members.programs if isinstance(program, Program)]
+
+
+def _findings(config: Config, spec: StepSpec, members: StepMembers) -> Iterator[ConfigError]:
+    yield from unset_in_step(config, spec, _programs(members))
+    for problem in members.config_warnings:
+        error = OptionError("", problem.message)
+        error.problems = (problem,)
+        yield error
+
+
+async def _try_open(spec: StepSpec, place: str, opener: ComponentOpener) -> ConfigError | StepMembers:
+    """Opens a step. Returns its error, or its members. Faulty expressions in its map and unknown lookups
+    are no error here: they were reported when the configuration was read."""
     async with AsyncExitStack() as stack:
         try:
             opened = await opener(spec, place, stack)
         except ConfigError as error:
-            return () if error.problems[0].code == "E355" else error
+            return StepMembers() if error.problems[0].code == "E355" else error
         except ExpressionProblems:
-            return ()
-        return [program for program in StepMembers.of(opened).programs if isinstance(program, Program)]
+            return StepMembers()
+        return StepMembers.of(opened)
 
 
 def distinct_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:

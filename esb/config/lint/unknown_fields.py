@@ -9,7 +9,9 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
 from esb.config.contracts.field_list_parser import read_field_list
+from esb.config.contracts.schema_expander import contract_files
 from esb.config.lint.contract_shape import UNKNOWN_SHAPE, Shape, TextShape, has_names_for_numbers, read_shape
 from esb.config.lint.fields_read import FieldPath, fields_read, path_of
 from esb.config.lint.unknown_items import unknown_names
@@ -101,8 +103,8 @@ class FieldAccessChecker:
         return [rules for rules in formats if rules.resolve is not None]
 
     def checks_tree(self, name: str) -> bool:
-        """Whether a contract is checked on the tree. An XML Schema is checked on the bytes."""
-        return not (self._folder / f"{name}.xsd").is_file()
+        """Whether a contract is checked on the tree. XML Schema and Schematron are checked on the bytes."""
+        return not any(file.suffix in (".xsd", *SCHEMATRON_SUFFIXES) for file in contract_files(self._folder, name))
 
     def fields_of_contract(self, name: str) -> KnownFields | None:
         """The known fields of a body that has passed the check of this contract."""

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from esb.config.contracts import openapi
-from esb.config.contracts.schema_expander import SUFFIXES
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
+from esb.config.contracts.schema_expander import is_contract
 from esb.config.contracts.versions import upcast_maps
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.target_references import specs_naming_targets
@@ -73,7 +74,8 @@ def _find_unused_contracts(config: Config) -> Iterator[Path]:
     """Contracts whose name occurs neither in the configuration nor in another contract, and which are no version of
     a compatible one. None when a contract is missing, whose name may be a typo."""
     folder = config.folder / "contracts"
-    files = [file for file in sorted(folder.iterdir()) if file.suffix in SUFFIXES] if folder.is_dir() else []
+    files = [file for file in sorted(folder.iterdir()) if is_contract(file)] if folder.is_dir() else []
+    files = [file for file in files if file.suffix not in SCHEMATRON_SUFFIXES or "@" in file.name]
     files += [file for file in sorted(folder.glob("*")) if file.name.endswith(openapi.SUFFIXES[:2])]
     unnamed = [file for file in files if not any(file.stem in text for text in config.file_texts.values())]
     unnamed = [file for file in unnamed if not (folder / f"{file.stem.partition('@')[0]}.toml").is_file()]

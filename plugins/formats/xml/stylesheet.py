@@ -1,17 +1,18 @@
-"""Runs XSLT 1.0 stylesheets for the step `xslt`."""
+"""Runs the stylesheets of the step `xslt`: XSLT 1.0 on lxml, later versions on Saxon."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, USUAL_MAX_TEXT_BYTES, Parser
 from esb_plugins.formats.xml.thread_bound import ThreadParser, TransformPool
 from lxml import etree
 
-from esb import Context, DecodeError, Expression, Message, MessageError, OptionError, Program, element_text
+from esb import Context, DecodeError, Expression, Message, MessageError, OptionError, Problem, Program, element_text
 
 PARSER_OPTIONS: Mapping[str, Any] = {
     "resolve_entities": False,
@@ -43,10 +44,47 @@ class StylesheetResolver(etree.Resolver):
         return self.resolve_string(content, context, base_url=str(place))
 
 
+class Transform(Protocol):
+    """A compiled stylesheet. It takes the root element and the parameters, and raises MessageError."""
+
+    media_type: str
+
+    def __call__(self, root: Any, params: Mapping[str, str], /) -> bytes: ...
+
+
+class LxmlTransform:
+    """A stylesheet that runs by XSLT 1.0."""
+
+    media_type = "application/xml"
+
+    def __init__(self, compiled: Any) -> None:
+        self._compiled = compiled
+
+    def __call__(self, root: Any, params: Mapping[str, str], /) -> bytes:
+        try:
+            return bytes(self._compiled(root, **{name: etree.XSLT.strparam(text) for name, text in params.items()}))
+        except etree.XSLTError as error:
+            raise MessageError(str(error), code="M287") from error
+
+
+class MissingTransform:
+    """Takes the place of a stylesheet that cannot run here, so that the bus starts and its messages are kept."""
+
+    media_type = "application/xml"
+
+    def __init__(self, problem: Problem) -> None:
+        self._reason = f"{problem.message}; {problem.hint}"
+
+    def __call__(self, root: Any, params: Mapping[str, str], /) -> bytes:
+        raise MessageError(self._reason, code="M287")
+
+
 class Xslt:
     """Transforms the body into bytes. A `read` must follow to work with a tree."""
 
-    def __init__(self, transform: Any, params: Mapping[str, Program]) -> None:
+    def __init__(self, transform: Transform, params: Mapping[str, Program], warnings: Sequence[Problem] = ()) -> None:
+        self.config_warnings = list(warnings)
+        self.blocking = not isinstance(transform, (LxmlTransform, MissingTransform))
         self._transform = transform
         self._params = params
         self._shared = ThreadParser(**PARSER_OPTIONS)
@@ -54,8 +92,7 @@ class Xslt:
     def apply(self, message: Message) -> Sequence[Message]:
         data = message.body if type(message.body) is bytes else self._xml_bytes(message)
         params = {
-            name: etree.XSLT.strparam(_parameter_text(name, element_text(item.evaluate(message))))
-            for name, item in self._params.items()
+            name: _parameter_text(name, element_text(item.evaluate(message))) for name, item in self._params.items()
         }
         parser = self._shared.parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
         try:
@@ -65,12 +102,15 @@ class Xslt:
                 document = etree.fromstring(
                     Parser().checked_utf8(data), etree.XMLParser(encoding="utf-8", **PARSER_OPTIONS)
                 )
-            made = bytes(self._transform(document, **params))
         except etree.XMLSyntaxError as error:
             raise DecodeError(f"no XML: {error.msg}", code="M288", line=error.lineno) from error
-        except etree.XSLTError as error:
+        try:
+            made = self._transform(document, params)
+        except MessageError as error:
+            if error.code != "M287":
+                raise
             raise MessageError(f"xslt: {error}", code="M287", place="xslt") from error
-        fields = {"media_type": "application/xml", "format": "", "codec": None, "memory": None}
+        fields = {"media_type": self._transform.media_type, "format": "", "codec": None, "memory": None}
         return (message.with_(body=made, changed=True, **fields),)
 
     def _xml_bytes(self, message: Message) -> bytes:
@@ -91,14 +131,72 @@ def _parameter_text(name: str, value: Any) -> str:
 
 def load_stylesheet(name: str, params: Mapping[str, Expression], context: Context) -> Xslt:
     """Compiles the stylesheet and its parameters. Raises OptionError."""
+    transform, warnings = _load(name, context)
+    return Xslt(transform, {key: context.expression(text) for key, text in params.items()}, warnings)
+
+
+def _load(name: str, context: Context) -> tuple[Transform, list[Problem]]:
+    try:
+        sheet = context.stylesheet(name)
+    except OptionError as error:
+        with suppress(OptionError):  # lxml also follows an include by its xml:base
+            unread = f"the version of this stylesheet is not known, and it runs by 1.0: {error.problems[0].message}"
+            return _on_lxml(name, context), [Problem("W420", unread, severity="warning")]
+        raise
+    return (_load_later if sheet.version >= 2 else _load_first)(sheet, name, context)
+
+
+def _load_first(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
+    """A stylesheet that declares XSLT 1.0. lxml skips many parts that it does not know."""
+    if found := sheet.later_feature():
+        message, hint = f"{found} is not XSLT 1.0", 'write version="2.0" or version="3.0" in the stylesheet'
+    elif found := sheet.foreign_code():
+        message, hint = f"{found} is an extension of another product", "write it in XSLT, or in a step of its own"
+    else:
+        return _on_lxml(name, context), []
+    if context.config_format.applies("xslt_unknown_parts"):
+        raise OptionError("stylesheet", message, hint, code="E420")
+    return _on_lxml(name, context), [Problem("W422", message, hint, severity="warning")]
+
+
+def _load_later(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
+    """A stylesheet that declares a later version. In format 1, one that lxml compiles is never an error."""
+    if context.config_format.applies("xslt_version"):
+        return _on_saxon(sheet, context), []
+    try:
+        as_first = _on_lxml(name, context)
+    except OptionError:
+        return _on_saxon(sheet, context), []
+    if not sheet.later_feature():
+        message = f"{sheet.name} says XSLT {sheet.version}, and runs by the rules of 1.0 in format 1"
+        hint = 'write version="1.0" in the stylesheet to keep its results, or esb = 2'
+        return as_first, [Problem("W420", message, hint, severity="warning")]
+    try:
+        return _on_saxon(sheet, context), []
+    except OptionError as error:
+        problem = error.problems[0]
+        warning = Problem(
+            "W421", f"every message fails at this step: {problem.message}", problem.hint, severity="warning"
+        )
+        return MissingTransform(problem), [warning]
+
+
+def _on_saxon(sheet: Any, context: Context) -> Transform:
+    try:
+        transform: Transform = sheet.compile(context.time_zone)
+    except ValueError as error:
+        raise OptionError("stylesheet", f"no stylesheet: {error}", "correct the stylesheet", code="E234") from error
+    return transform
+
+
+def _on_lxml(name: str, context: Context) -> Transform:
     path = context.resource(name)
     allowed = next((place for place in path.parents if place.name in _ALLOWED_FOLDERS), None)
     folder = context.folder if allowed is None else allowed.parent
     try:
-        transform = TransformPool(partial(_compile, path, folder, cache(Path.read_bytes)))
+        return LxmlTransform(TransformPool(partial(_compile, path, folder, cache(Path.read_bytes))))
     except (etree.XMLSyntaxError, etree.XSLTParseError) as error:
         raise OptionError("stylesheet", f"no stylesheet: {error}", "XSLT 1.0 in XML", code="E234") from error
-    return Xslt(transform, {key: context.expression(text) for key, text in params.items()})
 
 
 def _compile(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:

@@ -9,7 +9,7 @@ from esb_plugins.formats.hl7 import Options as Hl7Options
 from esb_plugins.formats.xml.codec import XmlCodec
 from esb_plugins.formats.xml.options import Options
 from esb_plugins.formats.xml.parser import Parser
-from esb_plugins.formats.xml.stylesheet import Xslt
+from esb_plugins.formats.xml.stylesheet import LxmlTransform, Xslt
 from lxml import etree
 
 from esb import DecodeError, Headers, Message, Size
@@ -74,5 +74,5 @@ def test_a_stylesheet_takes_a_long_text() -> None:
       <template match="/"><value-of select="string-length(a)"/></template></stylesheet>"""
     body = f"<a>{PDF}</a>".encode()
     message = Message(uid="1", route="r", accepted_at=0, body=body, raw=body, headers=Headers())
-    [made] = Xslt(etree.XSLT(etree.fromstring(sheet)), {}).apply(message)
+    [made] = Xslt(LxmlTransform(etree.XSLT(etree.fromstring(sheet))), {}).apply(message)
     assert int(made.body) == len(PDF)

@@ -1,0 +1,136 @@
+"""Runs Saxon in a process of its own, which all stylesheets share.
+
+Within the bus nothing could stop a stylesheet at `step_timeout`, and Saxon would see the bus's environment. Its
+objects must also stay in their thread, and do not survive a fork.
+"""
+
+from __future__ import annotations
+
+import atexit
+import hashlib
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
+from functools import cache
+from multiprocessing import Pipe
+from pathlib import Path
+from typing import Any, Final
+from weakref import WeakSet
+
+import msgspec
+
+from esb.plugin.watchdog import allow_waiting
+
+MAX_COMPILE_S: Final = 120.0
+MAX_TURN_S: Final = 600.0
+"""The wait for other stylesheets and for compiling that does not count against `step_timeout`."""
+_MAIN: Final = Path(__file__).with_name("saxon_main.py")
+_POLL_S: Final = 0.05
+"""The watchdog can interrupt a thread only between two waits."""
+
+
+class Reply(msgspec.Struct, frozen=True):
+    """A `result`, or an `error` with the last `xsl:message` and the `report` that Saxon has printed."""
+
+    result: bytes = b""
+    error: str = ""
+    message: str = ""
+    report: str = ""
+
+
+class Program:
+    """The files of a stylesheet, by address. It stays compiled while such an object lives."""
+
+    def __init__(self, files: Mapping[str, str]) -> None:
+        self.files = files
+        self.key = hashlib.sha256(msgspec.msgpack.encode(files)).hexdigest()
+
+
+class SaxonProcess:
+    """Starts the process at the first request, and again after it has ended. Any thread may call it."""
+
+    def __init__(self, time_zone: str) -> None:
+        self._time_zone = time_zone
+        self._lock = threading.Lock()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._programs: WeakSet[Program] = WeakSet()
+        self._compiled: set[str] = set()
+
+    def compile(self, program: Program) -> Reply:
+        with self._lock:
+            self._programs.add(program)
+            return self._prepare(program)
+
+    def run(self, program: Program, document: str, params: Mapping[str, str], as_utf_8: bool) -> Reply:
+        with ExitStack() as stack:
+            with allow_waiting(MAX_TURN_S):
+                stack.enter_context(self._lock)
+                prepared = self._prepare(program)
+            request = {"key": program.key, "document": document, "params": params, "as_utf_8": as_utf_8}
+            return prepared if prepared.error else self._ask(request, float("inf"))
+
+    def stop(self) -> None:
+        process, self._process, self._compiled = self._process, None, set()
+        if process is not None:
+            process.kill()
+            process.wait()
+            for pipe in (self._requests, self._replies, self._lifeline):
+                pipe.close()
+
+    def _prepare(self, program: Program) -> Reply:
+        if self._process is None or self._process.poll() is not None:
+            self.stop()
+            self._start()
+        if program.key in self._compiled:
+            return Reply()
+        self._compiled &= {item.key for item in self._programs}
+        reply = self._ask({"key": program.key, "files": program.files, "keep": self._compiled}, MAX_COMPILE_S)
+        if not reply.error:
+            self._compiled.add(program.key)
+        return reply
+
+    def _start(self) -> None:
+        environment = {name: os.environ[name] for name in ("LD_LIBRARY_PATH", "PYTHONHOME") if name in os.environ}
+        environment |= {"PYTHONPATH": os.pathsep.join(filter(None, sys.path)), "TZ": self._time_zone}
+        (reads, self._requests), (self._replies, writes) = Pipe(duplex=False), Pipe(duplex=False)
+        lifeline, self._lifeline = Pipe(duplex=False)
+        with reads, writes, lifeline:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-X", "utf8", str(_MAIN), str(lifeline.fileno())],
+                pass_fds=[lifeline.fileno()],
+                stdin=reads.fileno(),
+                stdout=writes.fileno(),
+                env=environment,
+                start_new_session=True,  # Ctrl-C is for the bus, which then finishes its messages
+            )
+
+    def _ask(self, request: dict[str, Any], limit_s: float) -> Reply:
+        deadline = time.monotonic() + limit_s
+        try:
+            self._requests.send_bytes(msgspec.msgpack.encode(request))
+            while not self._replies.poll(_POLL_S):
+                if time.monotonic() > deadline:
+                    self.stop()
+                    return Reply(error=f"Saxon has not finished within {limit_s:g} s")
+            return msgspec.msgpack.decode(self._replies.recv_bytes(), type=Reply)
+        except (EOFError, OSError):
+            self.stop()
+            return Reply(error="the process of Saxon has ended, perhaps for lack of memory")
+        except BaseException:
+            self.stop()
+            raise
+
+
+@cache
+def shared_process(time_zone: str) -> SaxonProcess:
+    """The process for a time zone, which Saxon takes from its environment."""
+    process = SaxonProcess(time_zone)
+    atexit.register(process.stop)
+    return process
+
+
+os.register_at_fork(after_in_child=shared_process.cache_clear)
