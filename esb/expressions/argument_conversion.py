@@ -27,7 +27,8 @@ def call_converted(
     Raises NoValue when the function fails for a field without a value, and else its error."""
     if isinstance(error, (BudgetExceeded, MissingField)):
         raise error
-    converted = [_convert(scope, value, function.accepted_types(place)) for place, value in enumerate(arguments)]
+    typed = zip(arguments, map(function.accepted_types, range(len(arguments))), strict=True)
+    converted = [value if _is_sound(value, types, error) else _convert(scope, value, types) for value, types in typed]
     if any(new is not old for new, old in zip(converted, arguments, strict=True)):
         call: Callable[..., Any] = function.call_in_scope or function.call
         try:
@@ -40,6 +41,14 @@ def call_converted(
         if type(value) is not list and has_no_value(operand_text(value)):
             raise NoValue(place)
     raise error
+
+
+def _is_sound(value: Any, accepted: frozenset[str], error: ExpressionError) -> bool:
+    """A text that the function takes stays as it is, unless the error is about it: `007` must not become 7."""
+    if type(value) is not str or "string" not in accepted:
+        return False
+    refused = error.values if isinstance(error, TypeMismatch) else (getattr(error, "value", None),)
+    return value not in refused and value.strip() not in refused
 
 
 def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
@@ -60,7 +69,7 @@ def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
 def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
     """A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off."""
     if accepted & _NUMBERS and (number := number_in(scope, text)) is not None:
-        return int(number) if _is_whole(number) else text if "string" in accepted else number
+        return int(number) if _is_whole(number) else text.strip() if "string" in accepted else number
     if "bool" in accepted and (truth := truth_in(text)) is not None:
         return truth
     if "timestamp" in accepted and "string" not in accepted and (moment := time_in(scope, text)) is not None:

@@ -13,6 +13,7 @@ from esb.errors import ExpressionError
 from esb.expressions.conversions import to_decimal
 from esb.expressions.list_functions import refuse_colliding
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, UnreadableValue
+from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Constant, ListLiteral, Macro, MapLiteral
 from esb.expressions.values import KeyedMap, describe_value
 from esb.message.config_format import ConfigFormat
@@ -45,7 +46,7 @@ class KeyFunctions:
             raise TypeMismatch("translate()", codes, argument=1)
         found = codes.get(value, ABSENT) if type(value) is str else ABSENT
         if found is ABSENT:
-            found = self._find_by_key(operand_text(value), codes, getattr(scope, "decimal_mark", ""), other)
+            found = self._find_by_key(operand_text(value), codes, mark_of_scope(scope), other)
         if found is ABSENT:
             shown = "" if value is None else str(operand_text(value))
             raise UnknownCode(shown, f"is no code of the map; it has {', '.join(map(str, codes))[:120]}")
@@ -85,7 +86,7 @@ class KeyFunctions:
     def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: bool) -> dict[Any, list[Any]]:
         """`list.groupBy(x, x.field)`: a map from each key to its items, in the order of the list."""
         meter.charge(len(pairs))
-        mark = getattr(scope, "decimal_mark", "")
+        mark = mark_of_scope(scope)
         if self._is_by_value or any(type(key) is list for key, _ in pairs):
             return _group_by_key(pairs, mark)
         groups = _group_by_spelling(pairs)

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from esb.errors import MissingField
 from esb.expressions.escaping import placeholder_text
 from esb.expressions.program import Program
+from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Call, ListLiteral, Macro
 from esb.expressions.templates import TemplateProgram
 from esb.expressions.values import Optional
@@ -109,7 +110,7 @@ class KeyTemplate:
         items = [item for item in _flatten(values[0]) if element_text(item) is not None]
         if not self.is_by_value:
             return list(map(key_text, items))
-        return [key for item in items if (key := key_of(item, getattr(scope, "decimal_mark", "")))] or None
+        return [key for item in items if (key := key_of(item, mark_of_scope(scope)))] or None
 
     def fill_for_table(self, scope: Mapping[str, Any]) -> Sequence[Any]:
         """The value of a single placeholder. Else the text as it is written, and in format 2 also its key."""
@@ -132,7 +133,7 @@ class KeyTemplate:
             value = values[0]
             if type(value) is str and value.isalnum() and "e" not in value and "E" not in value:
                 return value, value
-            return "" if value is None else key_text(value), key_of(value, getattr(scope, "decimal_mark", ""))
+            return "" if value is None else key_text(value), key_of(value, mark_of_scope(scope))
         written, keys, given = [], [], iter(values)
         for segment in self._template.segments:
             if isinstance(segment, str):
@@ -141,7 +142,7 @@ class KeyTemplate:
                 text, key = value if isinstance(value, str) else "", ""
             else:
                 text = placeholder_text(value, None, segment.text, segment.offset)
-                key = text if type(value) is bytes else key_of(value, getattr(scope, "decimal_mark", ""))
+                key = text if type(value) is bytes else key_of(value, mark_of_scope(scope))
             written.append(text)
             keys.append(key)
         return "".join(written), "".join(keys)

@@ -67,6 +67,7 @@ class UnreadableValue(ExpressionError):
 
     def __init__(self, value: str, reason: str) -> None:
         super().__init__(f'"{one_line(value)}" {reason}' if value else f"an empty text {reason}")
+        self.value = value
         self.reason = reason
 
 

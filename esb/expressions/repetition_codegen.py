@@ -259,10 +259,14 @@ def list_use(node: Any, known: Mapping[str, Names], **use: Any) -> ListUse:
     made = ListUse(
         names=origin(node, known), text=spelling(node), may_be_default=not isinstance(node, (Select, Name)), **use
     )
-    if not made.as_index or node.rules is None or is_new(node):
+    if node.rules is None:
         return made
-    old, rule = replace(made, as_index=False), Rule(node.rules.format, made.text)
-    return replace(old, in_format_1=rule.choose("index", partial(as_list, use=old), partial(as_list, use=made)))
+    on_empty, on_index = (Rule(node.rules.format, made.text) for _ in range(2))
+    if not made.as_index or is_new(node):
+        return replace(made, rule=on_empty)
+    old = replace(made, as_index=False)
+    watched = on_index.choose("index", partial(as_list, use=old), partial(as_list, use=made))
+    return replace(old, rule=on_empty, in_format_1=watched)
 
 
 def refuse_several(compiler: Compiler, owner: Any, name: str, when: str = "True") -> None:

@@ -7,14 +7,17 @@ from collections.abc import Callable, Collection
 from typing import Any, Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import ExpressionError
+from esb.expressions.format_rules import Rule
 from esb.expressions.values import Optional
 from esb.message.absent_list import find_similar_name, is_list_of
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute, operand_text
 from esb.message.item_scope import ONE_ITEM, full_names
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES, TreeRules
+from esb.message.value_rules import has_no_value
 
 KEEPS_MISSING: Final = "#keeps missing"
 """A key of the scopes in which an absent list stays a missing field."""
@@ -43,6 +46,7 @@ class ListUse(Struct, frozen=True, kw_only=True):
     compared_with: int | None = None
     only_copies: bool = False
     as_index: bool = False
+    rule: Rule | None = None
     in_format_1: Callable[[Any, Any], Any] | None = None
 
 
@@ -57,6 +61,8 @@ _FEWEST_CHARACTERS: Final = 5
 def as_list(scope: Any, value: Any, use: ListUse) -> Any:
     """Returns a list of one when the value is a single repetition, else the value. Raises ExpressionError when both
     are possible."""
+    if use.rule is not None and use.kind != "index" and has_no_value(value):
+        return _without_items(scope, value, use, use.rule)
     if use.in_format_1 is not None:
         return use.in_format_1(scope, value)
     rules = TREE_RULES[getattr(scope, "format", "")]
@@ -84,6 +90,17 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
     else:
         is_one = type(value) is dict and _is_one_object(value, use)
     return [value] if is_one else value
+
+
+def _without_items(scope: Any, value: Any, use: ListUse, rule: Rule) -> Any:
+    """A field without a value has no items. In format 1 an empty element is one item."""
+    if rule.is_new:
+        is_text = use.kind == "size" and type(value) is str and not TREE_RULES[getattr(scope, "format", "")].xml
+        return "" if is_text else []
+    found = as_list(scope, value, replace(use, rule=None))
+    if type(found) is list and found:
+        rule.note("empty item")
+    return found
 
 
 def _may_be_components(value: Any) -> bool:

@@ -25,7 +25,7 @@ def read_number(scope: Any, text: str) -> int | Decimal:
     """The number of a text, by the decimal mark of its file. Raises ExpressionError."""
     if text.isdecimal() and text.isascii() and len(text) < 19:
         return int(text)
-    return decimal_of_file(scope, text)
+    return decimal_of_file(scope, text, "," if "," in text and mark_of_scope(scope) == "," else None)
 
 
 def number_in(scope: Any, text: str) -> int | Decimal | None:
@@ -78,6 +78,6 @@ def zone_of_scope(scope: Any) -> tzinfo:
 
 
 def mark_of_scope(scope: Any) -> str:
-    """The decimal mark of the file that was read; "" for other messages."""
-    mark: str = getattr(scope, "decimal_mark", "")
+    """The decimal mark of the file that was read, also after a map; "" for other messages."""
+    mark: str = getattr(scope, "key_mark", "") or getattr(scope, "decimal_mark", "")
     return mark

@@ -55,6 +55,9 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "true; true; a missing field, which makes a case false",
         "false; false; true",
     ),
+    "empty item": Difference(
+        "No value", "a loop, `each` or `size` over one empty element, `<Tag/>`", "one item", "no item"
+    ),
     "has": Difference("No value", "`has(body.note)` for null, an empty text or an empty list", "true", "false"),
     "default": Difference("No value", '`default(body.Discount, "0")` for `<Discount/>`', '`""`', '`"0"`'),
     "optional": Difference(

@@ -229,6 +229,11 @@ class Message(Struct, frozen=True, kw_only=True):
         return getattr(self.codec, "decimal_mark", default)
 
     @property
+    def key_mark(self) -> str:
+        """The decimal mark by which keys and comparisons read a text, also after a map has copied it from a file."""
+        return self.mark_of_codec() or self.decimal_mark
+
+    @property
     def is_tombstone(self) -> bool:
         """Whether the message is a record without a value, which deletes its key, and no step has given it a body."""
         return self.media_type == TOMBSTONE_TYPE and self.body in (b"", None)
@@ -295,6 +300,11 @@ class MessageScope(dict[str, Any]):
     def decimal_mark(self) -> str:
         """The decimal mark of the file that was read, "?" when it is unclear, "" for other messages."""
         return self._message.mark_of_codec()
+
+    @property
+    def key_mark(self) -> str:
+        """See `Message.key_mark`."""
+        return self._message.key_mark
 
     def has_cell(self, text: str) -> bool:
         """Whether the file that was read has a cell with this number. Once a step has changed the body only its bytes

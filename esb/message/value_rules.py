@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
+from esb.message.days import as_day_or_time
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute
 from esb.message.scalar_format import spell_moment
 
 _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 """A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
 _MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
+_NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
+"""Python would drop these digits, and two times would get one key."""
+_TRUTH_KEYS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
 _MAX_KEY_EXPONENT: Final = 1000
 _MAX_USUAL_DECIMALS: Final = 6
 
@@ -44,7 +49,7 @@ def key_of(value: Any, decimal_mark: str = "") -> str:
     if has_no_value(value):
         return ""
     if isinstance(value, datetime) and value.tzinfo is not None:
-        return spell_moment(value.astimezone(UTC))
+        return _key_of_moment(value)
     if isinstance(value, (date, timedelta)):
         return spell_moment(value)
     return _key_of_tree(value, decimal_mark)
@@ -76,12 +81,20 @@ def with_keys(tree: Any, decimal_mark: str = "") -> Any:
 
 def _key_of_text(text: str, decimal_mark: str) -> str:
     if text.isdigit() or text[:1].isalpha():
-        return text
+        return _TRUTH_KEYS.get(text, text)
+    if len(text) > 16 and isinstance(moment := as_day_or_time(text), datetime) and not _NANOSECONDS.search(text):
+        return _key_of_moment(moment) if moment.tzinfo else text
     has_comma = decimal_mark in (",", "?")
     if has_comma and _MAY_BE_THOUSANDS.fullmatch(text):
         return text  # 1.000 may be a thousand here
     number = text.replace(",", ".") if has_comma else text
     return _key_of_number(Decimal(number)) if _NUMBER_KEY.fullmatch(number) else text
+
+
+def _key_of_moment(moment: datetime) -> str:
+    with suppress(OverflowError):  # the first and the last day of the calendar
+        moment = moment.astimezone(UTC)
+    return spell_moment(moment)
 
 
 def _key_of_number(number: Decimal) -> str:

@@ -172,7 +172,7 @@ class ScopedDecision(DecisionTable):
                 if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, at)):
                     refuse_repeated(scope, value, str(program.text), None)
         rule = None
-        for rule in self._finder.matching_rules(values, message.mark_of_codec()):
+        for rule in self._finder.matching_rules(values, message.key_mark):
             self._uses.count(rule.text)
             yield rule
         if rule is None:

@@ -168,6 +168,7 @@ def test_a_name_beside_its_other_spelling_is_a_mistake_and_not_an_absent_field(t
         ("body.a + body.b", {"a": 100, "b": "19"}, 119),
         ('body.a.startsWith("1") && body.b.upper() == ""', {"a": 10115, "b": None}, True),
         ('body.a - body.b == duration("48h")', {"a": "2026-03-30", "b": "2026-03-28"}, True),
+        ("left(body.a, body.b) + body.c.substring(body.b)", {"a": "007", "b": "2.00", "c": "  x "}, "00x "),
         ("7 / 2 + [7].map(n, n / 2)[0]", {}, 6),
     ],
 )

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.errors import ExpressionError, MessageError, MissingField
 from esb.expressions.key_functions import is_other_text
+from esb.expressions.spellings import mark_of_scope
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
 from esb.message.value_rules import has_no_value, key_of
@@ -125,7 +126,7 @@ def lookup_function(lookups: Mapping[str, Lookup]) -> Callable[..., Any]:
         if table is None or more:
             raise ExpressionError(f'lookup(): write lookup("NAME", key, default); names are {_names(lookups)}')
         is_word = type(key) is str and key.isalnum()
-        return table.find(key, default, "" if is_word else getattr(scope, "decimal_mark", ""))
+        return table.find(key, default, "" if is_word else mark_of_scope(scope))
 
     with_empty_keys = {name for name, table in lookups.items() if table.has_empty_key}
     vars(lookup).update(wants_scope=True, with_empty_keys=with_empty_keys)
