@@ -79,4 +79,4 @@ def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
 
 def _is_whole(number: int | float | Decimal) -> bool:
     exact = exact_number(number)
-    return not isinstance(exact, float) and abs(exact) <= INT_MAX and exact == int(exact)
+    return not isinstance(exact, float) and -INT_MAX <= exact <= INT_MAX and exact == int(exact)

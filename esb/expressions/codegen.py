@@ -395,8 +395,10 @@ class ExpressionCompiler:
             return self.assign(f"negate_value({self.scope}, {self.scalar(node.arguments[0])})", node)
         if node.name == "-_":
             return self.assign(f"negate({self.scalar(node.arguments[0], exact=True)})", node)
+        if node.name in value_codegen.COMPARISONS and node.rules is None:
+            return comparison_codegen.compile_comparison(self, node)
         if node.name in value_codegen.COMPARISONS:
-            return (comparison_codegen if node.rules is None else value_codegen).compile_comparison(self, node)
+            return value_codegen.compile_comparison(self, node)
         return call_codegen.compile_call(self, node, self._functions.get(node.name))
 
     def _arithmetic(self, node: Call) -> str:

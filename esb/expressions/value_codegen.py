@@ -3,7 +3,7 @@ agree, and else calls the function that its `Rule` has chosen."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
 from esb.expressions import comparison_codegen, operators
@@ -21,6 +21,10 @@ from esb.message.element_text import operand_text
 from esb.message.value_rules import has_no_value
 
 COMPARISONS: Final = frozenset(("==", "!=", "in", *operators.ORDER_FUNCTIONS))
+_OTHER_PLUS: Final[Mapping[str, arithmetic.Calculation]] = {
+    "texts": arithmetic.join_texts,
+    "unknown": arithmetic.add_fields,
+}
 
 
 class Compiler(comparison_codegen.Compiler, Protocol):
@@ -282,8 +286,7 @@ def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -
     if is_cel_arithmetic(node) or node.type in ("list", "bytes"):
         return f"{old.__name__}({left}, {right})"
     meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"
-    new = {"texts": arithmetic.join_texts, "unknown": arithmetic.add_fields}.get(meaning)
-    new = new or arithmetic.CALCULATIONS[operator]
+    new = arithmetic.CALCULATIONS[operator] if meaning == "numbers" else _OTHER_PLUS[meaning]
     if is_new(node) or any(map(_may_have_calendar_days, node.arguments)):
         general = f"{compiler.constant(new)}({compiler.scope}, {left}, {right})"
         return _with_quick_ints(operator, left, right, general) if meaning == "numbers" else general
