@@ -14,6 +14,7 @@ from esb.expressions.functions import Function, size
 from esb.expressions.list_functions import reverse
 from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.syntax_tree import Call, Constant, is_new
+from esb.expressions.time_functions import GETTERS
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE, choose_function
 from esb.message.absent_list import is_list_of
@@ -66,7 +67,8 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
         names = ("", *(name for name in use.names if name != ONE_ITEM))
         if call is reverse or is_list_of(*names[-2:]):  # indexOf searches a text, unless the names show a list
             return rule_of(node).choose("one element", call, partial(_with_list_of_one, call, use))
-    if function.call_at_place is not None and node.rules is not None and not is_new(node):
+    is_warned = bool(node.arguments) and node.arguments[0].type == "timestamp" and node.name in GETTERS
+    if function.call_at_place is not None and node.rules is not None and not is_new(node) and not is_warned:
         return function.call_at_place(node.rules.text[node.start : node.end][:200])
     if node.rules is None or call not in BY_VALUE:
         return call

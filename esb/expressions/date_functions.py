@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta, tzinfo
+from datetime import MINYEAR, UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, TypeVar
 
@@ -13,7 +13,7 @@ from esb.errors import ExpressionError
 from esb.expressions.conversions import to_decimal
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.time_arithmetic import checked_timestamp
-from esb.expressions.time_functions import GETTERS, NS_PER_SECOND, is_rfc_3339, parse_zone, read_timestamp
+from esb.expressions.time_functions import GETTERS, NS_PER_SECOND, parse_zone, read_timestamp
 from esb.expressions.values import NUMBERS, in_zone, timestamp_ns
 from esb.message.config_format import ConfigFormat
 from esb.message.dates.date_format import HOURS, ParsedFormat, parse_format
@@ -31,6 +31,12 @@ T = TypeVar("T")
 
 class AmbiguousTime(UnreadableValue):
     """A text that fits its format, but is not exactly one moment."""
+
+
+class NoDay(UnreadableValue):
+    """A text where a function needs a day or a time."""
+
+    code = "M254"
 
 
 class DateFunctions:
@@ -91,8 +97,9 @@ class DateFunctions:
         """`timestamp(x)`: of a text of ISO 8601, a day, or seconds since 1970. A day begins in the zone."""
         if isinstance(value, datetime):
             return self.result_time(value) if self._shows_zone else value
-        if isinstance(value, str) and is_rfc_3339(value):
-            return self.result_time(read_timestamp(value))
+        if isinstance(value, str):
+            with suppress(UnreadableValue):  # most texts are RFC 3339
+                return self.result_time(read_timestamp(value))
         zone = read_options([where], "timestamp()", 1)[0] or self.zone
         if type(value) is not bool and isinstance(value, NUMBERS):
             return self._timestamp_of_number(to_decimal(value), zone, is_int=type(value) is int)
@@ -114,19 +121,17 @@ class DateFunctions:
         of_time = GETTERS[name]
 
         def get(value: Any, where: Any = None) -> int:
+            if isinstance(value, datetime) and where is None and not self._shows_zone:
+                part = of_time(value)
+                if self._place and part != of_time(value, self.zone):
+                    self._note("time_in_zone")
+                return part
             if isinstance(value, timedelta):
                 return of_time(value, where)
-            if not isinstance(value, datetime):
-                read = self._day_or_timestamp(value, f"{name}()")
-                if not isinstance(read, datetime):
-                    return of_time(moment_in(read, UTC))
+            read = value if isinstance(value, date) else self._day_or_timestamp(value, f"{name}()")
+            if isinstance(read, datetime):
                 return of_time(read, self.zone if where is None else where)
-            if where is not None or self._shows_zone:
-                return of_time(value, self.zone if where is None else where)
-            part = of_time(value)
-            if self._place and part != of_time(value, self.zone):
-                self._note("time_in_zone")
-            return part
+            return of_time(moment_in(read, UTC))
 
         return get
 
@@ -139,7 +144,9 @@ class DateFunctions:
         if not self._shows_zone:
             return moment
         utc = moment if moment.tzinfo is UTC else checked_timestamp(timestamp_ns(moment_in(moment, UTC)))
-        return in_zone(utc, self.zone, is_written=True)
+        return in_zone(
+            utc, UTC if utc.year == MINYEAR else self.zone, is_written=True
+        )  # the year 1 stands for "no date"
 
     def _note(self, difference: str) -> None:
         if self._place:
@@ -147,9 +154,11 @@ class DateFunctions:
 
     def _day_or_timestamp(self, value: Any, function: str) -> date:
         if isinstance(value, str) and as_day_or_time(value) is None and not value.strip().isdigit():
-            raise TypeMismatch(function, value)
+            raise NoDay(value, f'is no day or time for {function}; date(text, "%d.%m.%Y") reads others')
         read = read_day_argument(value, function)
-        return self.timestamp(value) if isinstance(read, datetime) else read
+        if not isinstance(read, datetime):
+            return read
+        return moment_in(read, self.zone) if read.tzinfo is None else self.timestamp(value)
 
     def _timestamp_of_number(self, number: Decimal, zone: tzinfo, *, is_int: bool) -> datetime:
         if (day := day_of_number(number)) is not None:

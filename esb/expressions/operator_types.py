@@ -177,6 +177,8 @@ def conversion_hint(operator: str, left: Any, right: Any, text: str) -> str:
     one, other = left.type, right.type
     if operator == "in":
         return f"write {source_text(right, text)}.contains({source_text(left, text)})" if other == "string" else ""
+    if operator in "+-" and one in ("day", "timestamp") and other in NUMERIC:
+        return f"write addDays({source_text(left, text)}, {operator.strip('+')}{source_text(right, text)})"
     for node, kind, wanted in ((left, one, other), (right, other, one)):
         if kind == "string" and wanted in NUMERIC and not isinstance(node, Constant):
             conversion = "decimal" if is_money(source_text(node, text)) else CONVERSION_FUNCTIONS[wanted]

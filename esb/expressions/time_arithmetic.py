@@ -17,7 +17,7 @@ from esb.expressions.values import (
     timestamp_ns,
     zone_of,
 )
-from esb.message.days import as_day_or_time, moment_in
+from esb.message.days import as_day_or_time, day_in, moment_in
 
 NS_PER_DAY: Final = 86_400 * 10**9
 _MAX_DURATION_NS: Final = 315_576_000_000 * 10**9
@@ -58,14 +58,19 @@ def negate_duration(span: timedelta) -> timedelta:
 
 def on_other_day(moment: datetime, day: date, zone: tzinfo) -> datetime:
     """The same time of day in a zone, on another day. A time that the clocks skip there becomes an hour later."""
-    local = moment.astimezone(zone)
-    distance = datetime.combine(day, local.timetz()).astimezone(UTC) - local.astimezone(UTC)
+    try:
+        local = moment.astimezone(zone)
+        distance = datetime.combine(day, local.timetz()).astimezone(UTC) - local.astimezone(UTC)
+    except OverflowError:
+        raise day_out_of_range() from None
     return _move(moment, duration_ns(distance))
 
 
 def calculate_times(operator: str, left: Any, right: Any, zone: tzinfo | None = None) -> date | timedelta | None:
     """`left + right` or `left - right`; None if the values do not fit. A text of ISO 8601 counts as its day or time.
     `zone` is that of the bus. Without it, only a timestamp among the values can tell it."""
+    if type(left) is datetime and type(right) is timedelta:  # the usual case
+        return _move(left, duration_ns(right) if operator == "+" else -duration_ns(right))
     if isinstance(left, timedelta) and operator == "+":
         left, right = right, left
     if isinstance(right, timedelta):
@@ -83,10 +88,10 @@ def _add_duration(value: Any, span: timedelta, zone: tzinfo | None) -> date | ti
         return None
     if not isinstance(start, datetime) and not nanoseconds % NS_PER_DAY:
         return days_later(start, nanoseconds // NS_PER_DAY)
-    moment = value if isinstance(value, datetime) else _as_moment(start, zone)
+    moment = value if isinstance(value, datetime) else as_bus_time(start, zone)
     if days:
         zone = zone or zone_of(moment)
-        moment = on_other_day(moment, days_later(moment.astimezone(zone).date(), days), zone)
+        moment = on_other_day(moment, days_later(day_in(moment, zone), days), zone)
     return _move(moment, nanoseconds - days * NS_PER_DAY)
 
 
@@ -105,7 +110,8 @@ def _with_offset(value: date, zone: tzinfo | None) -> datetime:
     return moment_in(value, zone or UTC)
 
 
-def _as_moment(value: date, zone: tzinfo | None) -> datetime:
+def as_bus_time(value: date, zone: tzinfo | None) -> datetime:
+    """A day or a time as a timestamp in the zone of the bus. Raises ExpressionError."""
     moment = checked_timestamp(timestamp_ns(_with_offset(value, zone)))
     return moment if zone is None else in_zone(moment, zone, is_written=True)
 

@@ -29,9 +29,11 @@ from esb.expressions.values import calendar_days_of
 from esb.message.config_format import ConfigFormat
 from esb.message.dates.date_format import ParsedFormat, parse_format
 from esb.message.dates.faults import find_fault
+from esb.message.days import as_day_or_time
 
 _WITH_FORMAT: Final = ("date", "plainDate", "formatDate")
 _ADDING: Final = ("addDays", "addMonths", "addWorkdays")
+_GIVING_DAYS: Final = ("plainDate", "startOfMonth", "endOfMonth", *_ADDING)
 _AS_DAY: Final = "plainDate() gives the day in both formats"
 
 
@@ -75,6 +77,9 @@ class TimeChecks:
             return replace(node, type=kind)
         if node.name in _ADDING and first in ("timestamp", "dyn"):
             return replace(node, type=first)
+        if node.name in ("+", "-") and not self._is_new and any(map(_is_whole_days, node.arguments)):
+            is_text = any(_is_day_text(part) and getattr(part, "name", "") not in _ADDING for part in node.arguments)
+            return _wrapped(node, "string", "string") if is_text else node  # a day of format 1 is a text
         if node.name == "int" and first == "day":
             return replace(node, arguments=(_wrapped(node.arguments[0], "timestamp", "timestamp"),))
         return node
@@ -139,6 +144,25 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
             yield _finding(node, "W451", message, 'formatDate(t, "%Y-%m-%dT%H:%M:%SZ") gives UTC in both formats')
 
 
+def with_day_texts(operator: str, operands: tuple[Any, ...]) -> tuple[Any, ...]:
+    """The operands of an operator. A text that is known to be a day loses its type where it is calculated with."""
+    has_duration = any(part.type == "duration" for part in operands)
+    if (operator in ("+", "-") and has_duration) or (operator == "-" and len(operands) == 2):
+        return tuple(replace(part, type="dyn") if _is_day_text(part) else part for part in operands)
+    return operands
+
+
+def _is_day_text(node: Any) -> bool:
+    match node:
+        case Constant(value=str(text)):
+            return as_day_or_time(text) is not None
+        case Name(name="today", local=False, type="string" | "dyn"):
+            return True
+        case Call(name="string", arguments=(Call(name="+" | "-", arguments=operands),)):
+            return any(map(_is_day_text, operands))
+    return isinstance(node, Call) and node.name in _GIVING_DAYS and node.type in ("string", "dyn")
+
+
 def is_utc(zone: tzinfo) -> bool:
     """Whether the clocks of a zone show UTC all year."""
     return _offsets(zone) == _offsets(UTC)
@@ -199,8 +223,12 @@ def _is_day(node: Any) -> bool:
 def _is_days_as_hours(node: Any) -> bool:
     if isinstance(node, Call) and node.name == "duration":
         return any(_has_day_factor(part) for part in node.arguments)
+    return _is_whole_days(node) and not calendar_days_of(node.value)
+
+
+def _is_whole_days(node: Any) -> bool:
     span = node.value if isinstance(node, Constant) else None
-    return isinstance(span, timedelta) and bool(span.days) and not span.seconds and not calendar_days_of(span)
+    return isinstance(span, timedelta) and bool(span.days) and not span.seconds
 
 
 def _has_day_factor(node: Any) -> bool:

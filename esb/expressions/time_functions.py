@@ -40,11 +40,6 @@ _DAYS_OR_WEEKS: Final = re.compile(r"(\d{1,9}) ?([dw])", re.IGNORECASE)
 NS_PER_SECOND: Final = 10**9
 
 
-def is_rfc_3339(text: str) -> bool:
-    """Whether a text has a day, a time and an offset."""
-    return _TIMESTAMP.fullmatch(text) is not None
-
-
 def read_timestamp(text: str) -> datetime:
     """Parses RFC 3339, up to nanoseconds. Raises ExpressionError."""
     found = _TIMESTAMP.fullmatch(text)
@@ -129,7 +124,7 @@ def _getter(name: str, part_of: Callable[[datetime], int], unit_ns: int | None =
     def get(value: Any, where: Any = None) -> int:
         if isinstance(value, datetime):
             zone = parse_zone(where) if type(where) is str else UTC if where is None else where
-            if not isinstance(zone, tzinfo):
+            if zone is not UTC and not isinstance(zone, tzinfo):
                 raise TypeMismatch(f"{name}()", where, argument=1)
             try:
                 return part_of(value.astimezone(zone))

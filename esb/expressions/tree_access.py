@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import date
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
@@ -206,7 +207,8 @@ _KEY_TYPES: Final = (str, bool, int)
 def build_map(entries: tuple[tuple[Any, Any], ...], optional: frozenset[int]) -> dict[Any, Any]:
     """Builds the map of `{a: b, ?c: d}`. Raises ExpressionError for a duplicate key or a key of a wrong type."""
     made: dict[Any, Any] = {}
-    for place, (key, value) in enumerate(entries):
+    for place, (given, value) in enumerate(entries):
+        key = given.isoformat() if type(given) is date else given
         if not isinstance(key, _KEY_TYPES):
             raise ExpressionError(
                 f"a key is a text, a whole number, true or false, not {describe_value(key)}", code="M254"

@@ -37,6 +37,7 @@ from esb.expressions.syntax_tree import (
     path_of,
 )
 from esb.expressions.text_functions import compile_pattern
+from esb.expressions.time_checks import with_day_texts
 from esb.expressions.values import TYPE_VALUES, type_name
 from esb.message.config_format import ConfigFormat
 
@@ -309,7 +310,7 @@ class TypeChecker:
             length = max(end - start, 1)
             self.findings.append(Finding(start, length, "E221", "a - in a name is read as minus", f"write {wanted}"))
             return node
-        arguments = tuple(self.check(argument) for argument in node.arguments)
+        arguments = with_day_texts(node.name, tuple(self.check(argument) for argument in node.arguments))
         made = replace(node, arguments=arguments)
         if len(arguments) == 1:
             return self._unary(made)
@@ -357,7 +358,7 @@ class TypeChecker:
             for place, (key, value) in enumerate(node.entries)
         )
         for key, _ in entries:
-            if key.type not in ("string", "int", "uint", "bool", "dyn"):
+            if key.type not in ("string", "int", "uint", "bool", "day", "dyn"):
                 found = signatures.describe_type(key.type)
                 self.add_finding(key, "E224", f"a key is a text, a whole number, true or false, not {found}")
         optional = self._optional_places(tuple(value for _, value in entries), node.optional)

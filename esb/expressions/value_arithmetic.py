@@ -14,7 +14,7 @@ from esb.expressions import operators
 from esb.expressions.conversions import to_string
 from esb.expressions.no_value import NoValue
 from esb.expressions.spellings import exact_number, is_number, number_in, read_number, time_in, zone_of_scope
-from esb.expressions.time_arithmetic import calculate_times
+from esb.expressions.time_arithmetic import as_bus_time, calculate_times
 from esb.expressions.values import INT_MAX, INT_MIN
 from esb.message.value_rules import has_no_value
 
@@ -56,7 +56,10 @@ def _operand(scope: Any, value: Any, place: int) -> Any:
     if has_no_value(value):
         raise NoValue(place)
     if type(value) is str:
-        return (time_in(scope, value) if value[4:5] == "-" else None) or read_number(scope, value)
+        time = time_in(scope, value) if value[4:5] == "-" else None
+        if isinstance(time, datetime):
+            return as_bus_time(time, zone_of_scope(scope))
+        return time or read_number(scope, value)
     if isinstance(value, float):
         return exact_number(value)
     return int(value) if is_number(value) else value

@@ -218,7 +218,10 @@ class ZoneOffset(tzinfo):
         return self.zone, self._offset, self.is_written
 
 
-_zone_offset: Final = lru_cache(maxsize=1000)(ZoneOffset)
+@lru_cache(maxsize=1000)
+def _zone_offset(zone: tzinfo, offset: timedelta | None, is_written: bool) -> tuple[ZoneOffset, timedelta]:
+    minutes = -(-(offset or timedelta(0)) // timedelta(minutes=1))  # zones had seconds until 1937; RFC 3339 has none
+    return ZoneOffset(zone, timedelta(minutes=minutes), is_written), timedelta(minutes=minutes)
 
 
 def in_zone(moment: datetime, zone: tzinfo, *, is_written: bool = False) -> datetime:
@@ -226,14 +229,12 @@ def in_zone(moment: datetime, zone: tzinfo, *, is_written: bool = False) -> date
     if zone is UTC and not is_written:
         return moment
     try:
-        offset = moment.astimezone(zone).utcoffset() or timedelta(0)
-        minutes = -(-offset // timedelta(minutes=1))  # zones had seconds until 1937; RFC 3339 has none
-        base = moment.replace(tzinfo=None) + timedelta(minutes=minutes)
+        where, offset = _zone_offset(zone, moment.astimezone(zone).utcoffset(), is_written)
+        base = moment + offset
     except OverflowError:
         return moment
-    where = _zone_offset(zone, timedelta(minutes=minutes), is_written)
     if not isinstance(moment, NanoTimestamp):
-        return base.replace(tzinfo=where)
+        return datetime.combine(base, base.time(), where)
     made = NanoTimestamp(
         base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, where
     )  # fmt: skip

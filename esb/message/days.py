@@ -27,8 +27,10 @@ def as_day_or_time(value: Any) -> date | None:
     if isinstance(value, date):
         return value
     if isinstance(value, str) and _ISO_START.match(value.lstrip()):
-        with suppress(ValueError):
-            return read_day_or_time(value)
+        try:
+            return date.fromisoformat(value) if len(value) == len("2026-12-24") else read_day_or_time(value)
+        except ValueError:
+            return None
     return None
 
 

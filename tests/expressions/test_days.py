@@ -85,6 +85,11 @@ def test_a_count_of_days_has_any_spelling(count: Any) -> None:
         ("timestamp(20260301)", "2026-03-01T00:00:00+01:00"),
         ('timestamp("1772323200")', "2026-03-01T01:00:00+01:00"),
         ('fromMillis("1772323200500")', "2026-03-01T01:00:00.5+01:00"),
+        ('dyn(["2026-10-20T10:00:00+09:00", body])[0] + duration("2h")', "2026-10-20T05:00:00+02:00"),
+        ('"2026-10-20" + duration("P1D")', "2026-10-21"),
+        ("{today: 1}.keys()[0]", "2026-10-21"),
+        ('timestamp("0001-01-01T00:00:00Z")', "0001-01-01T00:00:00Z"),
+        ('formatDate("0001-01-01T00:00:00", "%F")', "0001-01-01"),
         ('date("1.1.55", "%d.%m.%y")', "1955-01-01"),
     ],
 )
@@ -95,6 +100,16 @@ def test_format_2_calculates_with_the_calendar_of_the_bus(text: str, written: st
 @pytest.mark.parametrize("text", ["addDays(now, 14)", 'now + duration("P14D")'])
 def test_days_of_the_calendar_keep_the_time_of_day_in_format_1_too(text: str) -> None:
     assert result(f"formatDate({text}, '%d.%m. %H:%M')", version=1) == "04.11. 00:30"
+
+
+def test_the_days_of_format_1_take_durations_and_stay_texts() -> None:
+    assert result('today + duration("P14D")', version=1) == "2026-11-04"
+    assert result('plainDate(body) - duration("P1D") < today', "2026-10-21", version=1) is True
+    assert result("(today - plainDate(body)).getHours()", "2026-10-20", version=1) == 24
+
+
+def test_a_number_is_not_added_to_a_day() -> None:
+    assert [found.hint for found in findings("today - 14", 2)] == ["write addDays(today, -14)"]
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/St_Johns", "UTC"])
@@ -117,6 +132,8 @@ def test_stored_variables_keep_days_and_the_zone_of_times() -> None:
     ("text", "body", "words"),
     [
         ("addDays(body, 1)", "20.10.2026", "reads others"),
+        ("formatDate(body, '%F')", "20.10.2026", "reads others"),
+        ("addDays(timestamp(body), 1)", "9999-12-31T23:59:59Z", "years are 1 to 9999"),
         ("addDays(today, body)", "1.5", "whole number"),
         ("addDays(today, body)", 10**15, "out of range"),
         ("addMonths(today, body)", 10**6, "out of range"),

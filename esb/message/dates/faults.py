@@ -41,7 +41,7 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
     form = parse_format(text)
     if not form.letters and "%%" not in text:
         return Fault(f'the date format "{text:.60}" has no directive with %', f'write "{_translate(text)}"')
-    reasons, meant = [], text
+    reasons, meant = list[str](), text
     while len(reasons) < 5 and (found := next(_mistakes(parse_format(meant), is_read), None)) is not None:
         reasons.append(found[0])
         meant = found[1]
