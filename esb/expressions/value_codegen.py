@@ -82,7 +82,7 @@ def truth_operand(compiler: Compiler, node: Any) -> str:
 def _passes_no_value(node: Any) -> bool:
     """Whether a part has no value when a field in it has none. A joined text or the result of a loop would be wrong."""
     if isinstance(node, Call):
-        is_joined = node.name == "+" and node.type in ("string", "list")
+        is_joined = node.name == "+" and meaning_of_plus(*node.arguments) != "numbers"
         return not is_joined and all(part.rules is None or _passes_no_value(part) for part in node.arguments)
     return isinstance(node, (Select, Index)) or (isinstance(node, Name) and node.local)
 
