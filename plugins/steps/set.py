@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
@@ -25,6 +26,7 @@ from esb import (
     TreePath,
     element_text,
     hook,
+    spell_moment,
     spell_number,
 )
 
@@ -130,7 +132,9 @@ def values_to_set(value: Any) -> Sequence[Any]:
 
 
 def header_text(name: str, value: Any) -> str:
-    """Formats a text, number or boolean as a header. Raises MessageError for other types and line breaks."""
+    """Formats a text, number, day, time or boolean as a header. Raises MessageError for others, and line breaks."""
+    if isinstance(value, date):
+        return spell_moment(value)
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, (int, Decimal)):

@@ -59,6 +59,15 @@ def test_csv_writes_utc_where_its_format_says_so(tmp_path: Path, version: int) -
     assert delivered(tmp_path, {"at": "2026-06-10T12:00:00Z"}).split() == ["at", "2026-06-10T12:00:00Z"]
 
 
+def test_a_day_is_its_text_in_a_header_and_as_the_name_of_a_group(tmp_path: Path) -> None:
+    grouped = f"""'[header.day].groupBy(x, {DAY})'"""
+    configure(
+        tmp_path,
+        f"""{{ set = {{ "header.day" = '{DAY}' }} }}, {{ set = {{ body = {grouped} }} }}, {{ write = "json" }}""",
+    )
+    assert json.loads(delivered(tmp_path, {"day": "01.01.2027"})) == {"2027-01-01": ["2027-01-01"]}
+
+
 def test_a_day_keeps_contracts_that_ask_for_a_date_or_its_text(tmp_path: Path) -> None:
     write(tmp_path / "contracts" / "a@1.toml", '[field]\nday = { type = "date" }\ntext = { type = "text" }')
     write(tmp_path / "contracts" / "b@1.json", '{"properties": {"day": {"type": "string", "format": "date"}}}')
