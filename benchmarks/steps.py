@@ -169,7 +169,7 @@ when = { country = 'body.Order.Country', total = 'decimal(body.Order.Total)' }
 do = [{ keep = 'body.Order.Country != ""', reason = "no country" }]
 [map.order]
 country = 'body.Order.Country'
-"customer.name" = 'body.Order.Customer.Name'
+customer.name = 'body.Order.Customer.Name'
 total = 'decimal(body.Order.Total)'
 lines = { each = 'body.Order.Lines.Line', map = "line" }
 [map.line]

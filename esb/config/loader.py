@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
+from esb.config.map_fields import MapSpec
 from esb.config.model import (
     BusSettings,
     Config,
     Defaults,
     GroupSpec,
     Listener,
-    MapSpec,
     OutcomeSpec,
     Place,
     TargetSpec,
@@ -38,6 +38,7 @@ from esb.config.sections.expressions import with_bus_times
 from esb.config.sections.holidays import read_holiday_files
 from esb.config.sections.logins import read_auth, read_secrets
 from esb.config.sections.lookups import check_lookup_secrets, read_lookup
+from esb.config.sections.maps import read_map
 from esb.config.sections.parse_context import DefinedNames, ParseContext
 from esb.config.sections.routes import read_route
 from esb.config.sections.table_uses import check_table_rights
@@ -211,7 +212,7 @@ class ConfigBuilder:
             namespaces=settings.read_namespaces(self._section("namespaces"), self._diagnostics),
             var=settings.read_variables(self._section("var"), self._diagnostics),
             targets={name: spec for name, spec in targets.items() if spec is not None},
-            maps={name: MapSpec(name, ("map", name), value) for name, value in self._subsections("map")},
+            maps=self._read_maps(),
             lookups=self._read_csv_sections("lookup", read_lookup),
             decisions=self._read_csv_sections("decision", read_decision),
             topics=read_topics(self._subsections("topic"), context),
@@ -299,6 +300,10 @@ class ConfigBuilder:
             given = {**default, **value} if name == "default" else value
             result[name] = self._convert(given, kind, (key, name), fallback)
         return result
+
+    def _read_maps(self) -> dict[str, MapSpec]:
+        format = ConfigFormat(self._files.format)
+        return {name: read_map(name, value, self._diagnostics, format) for name, value in self._subsections("map")}
 
     def _read_csv_sections(
         self, key: str, read: Callable[[Path, str, Mapping[str, Any], Diagnostics], V | None]

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, get_args
 
 from msgspec import Meta, Struct, field
 
+from esb.config.map_fields import MapSpec as MapSpec
 from esb.config.policies.alerts import Alert, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import OpeningHours
@@ -536,15 +537,6 @@ class AuthSpec(Struct, frozen=True, kw_only=True):
     def checks_callers(self) -> bool:
         """Whether it is for sources that listen, and not a login to another system."""
         return self.kind in get_args(CallerKind)
-
-
-class MapSpec(Struct, frozen=True):
-    """One `[map.NAME]`. `fields` maps a field (dotted when nested) to a CEL text, a number, a boolean, `{ text = ...
-    }` or `{ each = ..., map = ... }`, in the order of the file."""
-
-    name: str
-    place: Place
-    fields: Mapping[str, Any]
 
 
 class ScenarioSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import reduce
 from typing import Any, Final, Literal, NamedTuple
 
 from esb.expressions.functions import STANDARD
@@ -20,6 +21,7 @@ from esb.expressions.syntax_tree import (
     MapLiteral,
     Name,
     Select,
+    Selector,
     Ternary,
     children,
 )
@@ -110,6 +112,8 @@ class ReadCollector:
             case Select(field=name) | Index(index=Constant(value=str(name))):
                 with self._guarded(node.optional):
                     return self.field(self.follow(node.operand, variables), name)
+            case Index(index=Selector() as selector):
+                return self._selected(node.operand, selector, variables)
             case Index():
                 return self._item(node, variables)
             case Call():
@@ -147,6 +151,16 @@ class ReadCollector:
         self.use(key, variables)
         name = key.value if isinstance(key, Constant) and type(key.value) is str else ANY_KEY
         return held_under(name, self.follow(value, variables))
+
+    def _selected(self, operand: Any, selector: Selector, variables: Variables) -> Value:
+        """A selector reads the field that it compares, which an item may lack."""
+        choice = selector.choice
+        items = (self.items if choice is not None and selector.is_every else self.follow)(operand, variables)
+        self._computed(children(selector), variables)
+        if choice is not None and choice.field:
+            with self._guarded(True):
+                self.use_value(reduce(self.field, choice.field, items))
+        return items
 
     def _item(self, node: Index, variables: Variables) -> Value:
         """A computed index may be a position or any key."""

@@ -7,7 +7,7 @@ message is built only after an error (see `error_mapping`).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from decimal import Decimal
 from typing import Any, Final
@@ -17,9 +17,12 @@ from esb.expressions import (
     call_codegen,
     comparison_codegen,
     conversion_codegen,
+    invariants,
     operators,
     presence_codegen,
     repetitions,
+    selector_codegen,
+    selectors,
     value_codegen,
 )
 from esb.expressions import repetition_codegen as repeated
@@ -70,6 +73,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     **{function.__name__: function for function in access.FUNCTIONS},
     **{function.__name__: function for function in operators.FUNCTIONS},
     **{function.__name__: function for function in repetitions.FUNCTIONS},
+    **{function.__name__: function for function in (*selectors.FUNCTIONS, *invariants.FUNCTIONS)},
     **conversion_codegen.NAMESPACE,
     **{function.__name__: function for function in _OF_FORMAT_2},
     "Meter": operators.Meter,
@@ -117,6 +121,10 @@ class ExpressionCompiler:
         self.loop_depth = 0
         self.uses_meter = False
         self.reads_decimals = False
+        self.changing: frozenset[str] = frozenset()
+        """The variables that differ each time that the lines added from now on are run."""
+        self._invariants: dict[int, frozenset[str]] = {}
+        self._uses_memo = False
         self._functions = functions
         self._leaf_bits: dict[int, int] = {}
         self._lines: list[Line] = []
@@ -144,6 +152,7 @@ class ExpressionCompiler:
     def _begin(self, tree: Any) -> None:
         self.body_fields = frozenset(repeated.body_fields(tree))
         self.compared_sizes = dict(repeated.compared_sizes(tree))
+        self._invariants = invariants.InvariantParts(tree, self._functions, self.changing).variables
 
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""
@@ -152,6 +161,7 @@ class ExpressionCompiler:
 
     def _add_function(self, head: str) -> None:
         start = [head, conversion_codegen.POINT_LINE] if self.reads_decimals else [head]
+        start += [invariants.MEMO_LINE] if self._uses_memo else []
         self.module_lines += [*map(Line, start), *self._lines]
 
     def metered_value(self, tree: Any) -> str:
@@ -257,6 +267,22 @@ class ExpressionCompiler:
 
     def value(self, node: Any) -> str:
         """Returns a Python expression that cannot fail. Use it once."""
+        return self._once(node, lambda: self._value(node)) if id(node) in self._invariants else self._value(node)
+
+    def matches(self, node: Any, *, may_be_absent: bool) -> str:
+        """Returns a name for the list of all matches of a path with selectors."""
+        return self._once(node, lambda: selector_codegen.compile_list(self, node, may_be_absent=may_be_absent))
+
+    def _once(self, node: Any, compute: Callable[[], str]) -> str:
+        variables = self._invariants.pop(id(node), None)
+        if variables is None or self._blocks > _MAX_BLOCKS:
+            return compute()
+        self._uses_memo = True
+        return invariants.compile_once(self, node, variables, compute)
+
+    def _value(self, node: Any) -> str:
+        if isinstance(node, (Select, Index)) and (path := selector_codegen.compile_path(self, node)):
+            return path
         match node:
             case Constant():
                 return self._constant(node.value)

@@ -83,12 +83,16 @@ class Environment:
         self._container = container
         self._reports_findings = checked
         self._programs: dict[str, Program] = {}
+        self._named_programs: dict[tuple[str, frozenset[tuple[str, str]]], Program] = {}
         self._comparisons: dict[str, Call] = {}
         self._templates: dict[str, TemplateProgram] = {}
         self._groups: list[ExpressionGroup] = []
 
-    def compile(self, text: str) -> Program:
-        """Compiles an expression. Raises ExpressionProblems with every finding."""
+    def compile(self, text: str, named: Mapping[str, str] = {}) -> Program:
+        """Compiles an expression. `named` has the types of further variables, such as the named values of a map. Raises
+        ExpressionProblems with every finding."""
+        if named and any(name in text for name in named):
+            return self._compile_with(text, named)
         program = self._programs.get(text)
         if program is None:
             _check_length(text)
@@ -96,6 +100,16 @@ class Environment:
             program = self._programs[text] = Program(text, tree, self.functions, self.budget)
             program.warnings = warnings
         return program
+
+    def _compile_with(self, text: str, named: Mapping[str, str]) -> Program:
+        key = (text, frozenset(named.items()))
+        if key not in self._named_programs:
+            _check_length(text)
+            tree, findings = self._check_types(text, parse(text), named)
+            _raise_errors(text, findings)
+            self._named_programs[key] = Program(text, tree, self.functions, self.budget)
+            self._named_programs[key].warnings = findings
+        return self._named_programs[key]
 
     def _build_tree(self, text: str) -> tuple[Any, tuple[Finding, ...]]:
         """Returns the tree and its warnings. The rows of a routing table differ only in their last literal, so the rest
@@ -114,9 +128,10 @@ class Environment:
                     self._comparisons[row[1]] = tree
         return tree, findings
 
-    def _check_types(self, text: str, tree: Any) -> tuple[Any, tuple[Finding, ...]]:
+    def _check_types(self, text: str, tree: Any, named: Mapping[str, str] = {}) -> tuple[Any, tuple[Finding, ...]]:
         checker = TypeChecker(text, self.functions, self.variables, _VARIABLE_TYPES, self._container, self.format)
         checker.review = self._times.review
+        checker.add_named_values(named)
         typed = checker.check(tree)
         if not self._reports_findings:
             return typed, ()

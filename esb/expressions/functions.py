@@ -53,6 +53,8 @@ class Function(Struct, frozen=True):
     """Whether it is written `list.f(x, key)`. It gets pairs of key and item, and whether the key is `string(...)`."""
     literal_checks: Mapping[int, Callable[[Any], object]] = {}
     """By the index of an argument, what raises ExpressionError for a literal that can never be right."""
+    reads_item: bool = False
+    """Whether it may read `item` from the scope, so that its result can differ between items."""
 
     def accepts_count(self, count: int) -> bool:
         """Whether the function can be called with `count` arguments."""
@@ -314,11 +316,15 @@ STANDARD: Final[Mapping[str, Function]] = {function.name: function for function 
 def plugin_functions(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Function]:
     """Functions of plugins. They accept any arguments, unless they have the attribute `argument_types`."""
     return {
-        name: _declared_function(name, call)
-        if hasattr(call, "argument_types")
-        else Function(name, call, (), "dyn", 0, variadic=True, wants_scope=bool(getattr(call, "wants_scope", False)))
+        name: (_declared_function if hasattr(call, "argument_types") else _undeclared_function)(name, call)
         for name, call in functions.items()
     }
+
+
+def _undeclared_function(name: str, call: Any) -> Function:
+    wants_scope = bool(getattr(call, "wants_scope", False))
+    reads_item = bool(getattr(call, "reads_item", wants_scope))
+    return Function(name, call, (), "dyn", 0, variadic=True, wants_scope=wants_scope, reads_item=reads_item)
 
 
 def _declared_function(name: str, call: Any) -> Function:

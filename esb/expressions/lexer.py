@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.expressions.syntax_tree import ExpressionProblems, Finding
 from esb.expressions.values import INT_MAX, UINT_MAX, Uint
+from esb.message.path_choice import PathChoice
 
 _TOKEN: Final = re.compile(
     r"(?P<blank>(?:[ \t\r\n\f]+|//[^\n]*)+)"
@@ -22,6 +23,10 @@ _TOKEN: Final = re.compile(
     r"|(?P<operator>&&|\|\||[=!<>]=|[-+*/%<>!?:.,(){}\[\]])"
 )  # fmt: skip
 _POSITION: Final = re.compile(r"\.(\?)?([0-9]+)")
+_FIELD: Final = r"[@#]?\w[\w:-]*+"
+_SELECTOR: Final = re.compile(rf"\[ *(?:\* *\]|(?P<field>{_FIELD}(?:\.{_FIELD})*+) *(?P<operator>!?=)(?!=) *)")
+_WRITTEN_VALUE: Final = re.compile(r"""(?:"[^"\\\n]*"|'[^'\\\n]*'|(?P<bare>[^\[\]"'=<>(){}?&|\n]*+)) *\]""")
+_BRACKETED_VALUE: Final = re.compile(r"\([\w.]+\) *\]")
 _ESCAPE: Final = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|([\s\S]))")
 _CONTROL_ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _LITERAL_ESCAPES: Final = "\\?\"'`"
@@ -30,7 +35,8 @@ _OCTET_OFFSET: Final = 0x10F000
 
 
 class Token(Struct, frozen=True):
-    """A token. `kind` is name, quoted, literal, operator or end. `digits` are the written digits of a double."""
+    """A token. `kind` is name, quoted, literal, operator, selector or end. `digits` are the written digits of a
+    double. A selector is `[*]`, `[type=ship]`, or `[type=` before an expression; its value is a `PathChoice`."""
 
     kind: str
     text: str
@@ -58,6 +64,10 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
             found += _position_tokens(position)
             place = position.end()
             continue
+        if found and text[place] == "[" and _takes_field(found[-1], place) and (token := _selector(text, place)):
+            found.append(token)
+            place = token.end
+            continue
         match = _TOKEN.match(text, place)
         if match is None:
             raise _unknown_character(text, place)
@@ -77,6 +87,22 @@ def _takes_field(token: Token, place: int) -> bool:
     if token.end != place:
         return False
     return token.text in ")]" if token.kind == "operator" else token.kind != "literal" and token.text != "in"
+
+
+def _selector(text: str, place: int) -> Token | None:
+    """The token of the selector that begins at this bracket; None when the bracket begins an index."""
+    head = _SELECTOR.match(text, place)
+    if head is None or head["field"] is None:
+        return head and Token("selector", head[0], place, head.end(), PathChoice("*"))
+    names, is_negated = tuple(head["field"].split(".")), head["operator"] == "!="
+    if written := _WRITTEN_VALUE.match(text, head.end()):
+        value = written[0][:-1].rstrip()
+        whole = text[place : written.end()]
+        choice = PathChoice(whole[1:-1], None, names, value[1:-1] if written["bare"] is None else value, is_negated)
+        return Token("selector", whole, place, written.end(), choice)
+    if is_negated and not (names[0].startswith(("@", "#")) or _BRACKETED_VALUE.match(text, head.end())):
+        return None
+    return Token("selector", head[0], place, head.end(), PathChoice(f"{head[0][1:]}...", None, names, None, is_negated))
 
 
 def _position_tokens(position: re.Match[str]) -> list[Token]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final, Protocol
 
 from esb.expressions.lexer import Token, syntax_error
+from esb.expressions.selectors import ends_with_selector
 from esb.expressions.syntax_tree import Call, ExpressionProblems, Macro, Name, Select
 
 LOOP_FORMS: Final = {
@@ -83,7 +84,7 @@ def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], e
     """Returns the macro or call node of `name(arguments)`."""
     name = token.text
     if name == "has":
-        if len(arguments) != 1 or not isinstance(arguments[0], Select):
+        if len(arguments) != 1 or not (isinstance(arguments[0], (Select, Name)) or ends_with_selector(arguments[0])):
             raise _usage_error(parser, token, "has(body.note)")
         return parser.make_node(Macro, token.start, end, name="has", operand=arguments[0])
     if name == "default" and len(arguments) >= 2:

@@ -7,6 +7,7 @@ from typing import Any, Final, TypeVar
 
 from esb.expressions.lexer import Token, integer_too_long, syntax_error, tokenize
 from esb.expressions.macros import expand_call, expand_method
+from esb.expressions.selectors import is_plural
 from esb.expressions.syntax_tree import (
     MAX_DEPTH,
     Call,
@@ -19,6 +20,7 @@ from esb.expressions.syntax_tree import (
     Name,
     Node,
     Select,
+    Selector,
     Ternary,
 )
 from esb.expressions.values import INT_MAX
@@ -235,8 +237,11 @@ class Parser:
         return self._postfix(self.make_node(Constant, mark.start, token.end, value=-token.value, digits=digits))
 
     def _postfix(self, node: Any) -> Any:
-        while self._current.kind == "operator":
-            if self._is_at("."):
+        while self._current.kind in ("operator", "selector"):
+            if self._current.kind == "selector":
+                selector = self._selector()
+                node = self.make_node(Index, node.start, selector.end, operand=node, index=selector)
+            elif self._is_at("."):
                 dot = self._advance()
                 node = self._member(node, self._is_at("?") and self._current.start == dot.end and self._accept("?"))
             elif self._is_at("["):
@@ -273,6 +278,30 @@ class Parser:
             return self.make_node(Select, operand.start, end, operand=operand, field=index.value, optional=optional)
         return self.make_node(Index, operand.start, end, operand=operand, index=index, optional=optional)
 
+    def _selector(self) -> Selector:
+        token = self._advance()
+        start, end, choice = token.start, token.end, token.value
+        if not token.text.endswith("]"):
+            value = self.expression()
+            end = self._expect("]", token).end
+            as_index = self._try_part(start + 1, end - 1) if choice.negated else None
+            return self.make_node(Selector, start, end, choice=choice, value=value, as_index=as_index)
+        if choice.is_every:
+            return self.make_node(Selector, start, end, choice=choice, is_every=True)
+        as_index = self._try_part(start + 1, end - 1) if choice.negated else None
+        value = self._try_part(start + token.text.index("=") + 1, end - 1)
+        return self.make_node(Selector, start, end, choice=choice, value=value, as_index=as_index)
+
+    def _try_part(self, start: int, end: int) -> Any:
+        """The tree of a part of the text; None when that is no expression."""
+        try:
+            parser = Parser(self.text, tokenize(self.text[:end], start))
+            tree = parser.expression()
+            parser.expect_end()
+        except ExpressionProblems:
+            return None
+        return tree
+
     def _arguments(self) -> tuple[tuple[Any, ...], int]:
         opened = self._advance()
         items: list[Any] = []
@@ -297,8 +326,9 @@ class Parser:
             return self._name_or_call(True)
         if self._accept("("):
             node = self.expression()
-            self._expect(")", token)
-            return node
+            end = self._expect(")", token).end
+            # the brackets end a path: (a[*].b)[0] is the first of all
+            return self.make_node(Call, token.start, end, name="dyn", arguments=(node,)) if is_plural(node) else node
         if self._is_at("["):
             return self._list()
         if self._is_at("{"):

@@ -14,11 +14,14 @@ from esb.expressions.escaping import placeholder_text
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.fields_read import fields_of
 from esb.expressions.functions import Function
+from esb.expressions.invariants import ITEM_VARIABLES
 from esb.expressions.no_value import is_absent
+from esb.expressions.selectors import MATCHES, all_matches, is_selection
 from esb.expressions.syntax_tree import Finding, is_new
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
 from esb.message.element_text import element_text
+from esb.message.path_choice import PathChoice
 
 EvaluateFunction = Callable[[Mapping[str, Any]], Any]
 
@@ -55,9 +58,11 @@ class Program:
 
     __slots__ = (
         "_budget",
+        "_changing",
         "_error_mapper",
         "_fields",
         "_first_bit",
+        "_for_items",
         "_functions",
         "_is_condition",
         "_parts",
@@ -84,6 +89,8 @@ class Program:
         self._fields: frozenset[str] | None = None
         self._first_bit = first_bit
         self._is_condition = is_condition
+        self._changing: frozenset[str] = frozenset()
+        self._for_items: Program | None = None
         self._run: EvaluateFunction | None = None
         self._parts: dict[int, Program] = {}
 
@@ -112,6 +119,7 @@ class Program:
         compiler = ExpressionCompiler(self._functions)
         if self._is_condition:
             compiler.treat_as_condition(self.tree)
+        compiler.changing = self._changing
         source = compiler.program_source(self.tree, self._first_bit)
         self._error_mapper, self._run = build_function(source, compiler, self.text, self._budget)
         return self._run
@@ -160,6 +168,24 @@ class Program:
             if self._is_condition or not is_absent(error):
                 raise
             return False
+
+    def for_items(self) -> Program:
+        """The same expression for the scopes of many items. Parts that do not use the item are computed once."""
+        if self._for_items is None:
+            self._for_items = Program(self.text, self.tree, self._functions, self._budget, self.offset)
+            self._for_items._changing = ITEM_VARIABLES
+        return self._for_items
+
+    def with_all_matches(self, choice: PathChoice | None = None) -> Program:
+        """The list of all matches, if the expression is a path with selectors; else this program."""
+        if not is_selection(self.tree):
+            return self
+        return Program(self.text, all_matches(self.tree, choice), self._functions, self._budget, self.offset)
+
+    @property
+    def named_type(self) -> str:
+        """The type of a named value that has this expression."""
+        return MATCHES if is_selection(self.tree) else self.type
 
     def deciding_leaves(self, bits: int) -> tuple[LeafResult, ...]:
         """The leaves that decided an earlier value, read from its recorded bits (see `as_condition`)."""

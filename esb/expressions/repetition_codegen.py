@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.expressions.format_rules import Rule
 from esb.expressions.repetitions import ListUse, as_list
+from esb.expressions.selectors import ends_with_selector, is_selection
 from esb.expressions.syntax_tree import (
     Call,
     Constant,
@@ -20,6 +21,7 @@ from esb.expressions.syntax_tree import (
     Macro,
     Name,
     Select,
+    Selector,
     Ternary,
     children,
     is_new,
@@ -59,6 +61,8 @@ class Compiler(Protocol):
 
     def value(self, node: Any) -> str: ...
 
+    def matches(self, node: Any, *, may_be_absent: bool) -> str: ...
+
     def constant(self, value: Any) -> str: ...
 
     def add_line(self, text: str, node: Any = None, base: str = "") -> None: ...
@@ -82,7 +86,7 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
     """The path that a value comes from."""
     match node:
         case Name(name=name):
-            return known.get(name, (name,) if name in _ROOTS else ())
+            return known.get(name, (name,) if name in _ROOTS or node.named else ())
         case Select(operand=operand, field=field):
             return (*above, field) if (above := origin(operand, known)) else ()
         case Index(operand=operand, index=index) if index.type == "string":
@@ -132,6 +136,8 @@ def spelling(node: Any) -> str:
             return spelling(operand) + (f".{field}" if is_plain else f'["{field}"]')
         case Index(operand=operand, index=Constant(value=int() as index)):
             return f"{spelling(operand)}[{index}]"
+        case Index(operand=operand, index=Selector(choice=choice)):
+            return spelling(operand) + ("" if choice is None else f"[{choice.text}]")
     return "VALUE"
 
 
@@ -222,21 +228,25 @@ def body_fields(tree: Any) -> Iterator[str]:
 def can_repeat(compiler: Compiler, node: Any) -> bool:
     """Whether a value may be a field of a message that came once in place of a list."""
     names = origin(node, known_origins(compiler))
-    is_field = names == ("item",) or (len(names) > 1 and names[-1] != ONE_ITEM)
-    return is_field and node.type in ("dyn", "optional_type")
+    is_field = names[-1] != ONE_ITEM if len(names) > 1 else bool(names) and names[0] not in _ROOTS - {"item"}
+    return (is_field and node.type in ("dyn", "optional_type")) or is_selection(node)
 
 
 def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: Any) -> str:
     """Returns a name for a value that is used as a list. `use` are the fields of `ListUse`."""
+    if is_selection(node) and (use["kind"] in ("list", "loop", "in") or ends_with_selector(node)):
+        return compiler.matches(node, may_be_absent=may_be_absent and use["kind"] != "index")
     is_handled = compiler.missing_depth == compiler.loop_depth  # by a default() or optional() around it
-    is_path = isinstance(node, Select) and node.type == "dyn" and can_repeat(compiler, node)
+    is_named = isinstance(node, Name) and node.named
+    is_path = (isinstance(node, Select) or is_named) and node.type == "dyn" and can_repeat(compiler, node)
     if not (may_be_absent and is_path) or (is_handled and use["kind"] != "index"):
         return listed_name(compiler, node, compiler.atom(node), **use)
     name, place = compiler.new_name(), _list_use(compiler, node, use)
     with compiler.guarded():
         compiler.add_line(f"{name} = {compiler.value(node)}")
     with compiler.indented("except Exception as e:"):
-        compiler.add_line(f"{name} = absent_list(s, map_error(e, s), {place}, {node.operand.end})", node)
+        offset = 0 if is_named else node.operand.end
+        compiler.add_line(f"{name} = absent_list(s, map_error(e, s), {place}, {offset})", node)
     compiler.add_line(f"if type({name}) is not list: {name} = as_list(s, {name}, {place})", node)
     return name
 

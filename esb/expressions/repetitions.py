@@ -216,7 +216,7 @@ def _is_one_object(value: dict[Any, Any], use: ListUse) -> bool:
 def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -> list[Any]:
     """Returns the list for a path whose last name, at `offset` or behind it, is missing. Raises the error for any other
     fault, and in a format that writes empty lists."""
-    rules, name = TREE_RULES[getattr(scope, "format", "")], use.names[-1]
+    rules, name = TREE_RULES[getattr(scope, "format", "")], (full_names(scope, use.names) or use.names)[-1]
     if getattr(error, "field", None) != name or error.offset < offset:
         raise error
     owner = error.owner  # type: ignore[attr-defined]  # a missing field has both

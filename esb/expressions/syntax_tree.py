@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from esb.errors import EsbError
 from esb.message.config_format import ConfigFormat
+from esb.message.path_choice import PathChoice
 
 MAX_DEPTH: Final = 120
 """Depth limit of a tree, so that no recursion over it runs out of stack."""
@@ -69,11 +70,13 @@ class Constant(Node, frozen=True, kw_only=True):
 
 
 class Name(Node, frozen=True, kw_only=True):
-    """A variable. `rooted`: it is written with a leading dot. `local`: it is the variable of a macro."""
+    """A variable. `rooted`: it is written with a leading dot. `local`: it is the variable of a macro, or `named`: a
+    value that a map has named."""
 
     name: str
     rooted: bool = False
     local: bool = False
+    named: bool = False
 
 
 class Select(Node, frozen=True, kw_only=True):
@@ -90,6 +93,17 @@ class Index(Node, frozen=True, kw_only=True):
     operand: Any
     index: Any
     optional: bool = False
+
+
+class Selector(Node, frozen=True, kw_only=True):
+    """The index of `[*]` or `[@role=BY]`. `value` is the expression that gives the compared value, if it is computed.
+    Without a `choice` it only asks for one match or for every match. `as_index` is the same text read as CEL, as
+    `[a != b]` can be; the type checker decides."""
+
+    choice: PathChoice | None
+    is_every: bool = False
+    value: Any = None
+    as_index: Any = None
 
 
 class Call(Node, frozen=True, kw_only=True):
@@ -147,6 +161,8 @@ def children(node: Any) -> tuple[Any, ...]:
             return (operand, index)
         case Call(operand=operand, arguments=arguments):
             return arguments if operand is None else (operand, *arguments)
+        case Selector(value=value):
+            return () if value is None else (value,)
         case Logic(parts=parts):
             return parts
         case Ternary(condition=condition, yes=yes, no=no):

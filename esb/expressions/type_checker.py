@@ -18,6 +18,8 @@ from esb.expressions.key_functions import or_null, with_optional_key
 from esb.expressions.loop_index import index_findings
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
+from esb.expressions.selector_types import check_presence, check_selector
+from esb.expressions.selectors import MATCHES, is_plural
 from esb.expressions.suggestions import did_you_mean, function_hint, hyphenated_field, name_hint, usage
 from esb.expressions.syntax_tree import (
     Call,
@@ -30,6 +32,7 @@ from esb.expressions.syntax_tree import (
     MapLiteral,
     Name,
     Select,
+    Selector,
     Ternary,
     ValueRules,
     children,
@@ -78,7 +81,13 @@ class TypeChecker:
         self._locals: dict[str, str] = {}
         self._literal_locals: frozenset[str] = frozenset()
         self._rules = ValueRules(format, text)
+        self._named: Mapping[str, str] = {}
         self._loop_depth = 0
+
+    def add_named_values(self, types: Mapping[str, str]) -> None:
+        """Adds the variables that a map has named, with their types."""
+        self._named = types
+        self._variables = self._variables.union(types)
 
     def add_finding(self, node: Any, code: str, message: str, hint: str = "") -> None:
         """Adds a finding at a node. A code that begins with W makes it a warning."""
@@ -142,6 +151,8 @@ class TypeChecker:
         name = node.name
         if name in self._locals and not node.rooted:
             return replace(node, local=True, type=self._locals[name])
+        if name in self._named:
+            return self._named_value(node)
         for whole in self._candidates(name, node.rooted):
             if whole in self._variables:
                 return replace(node, name=whole, type=self._types.get(whole, "dyn"))
@@ -150,6 +161,12 @@ class TypeChecker:
         hint = name_hint(name, [*self._variables, *self._locals])
         self.add_finding(node, "E221", f'there is no variable "{name}"', hint)
         return node
+
+    def _named_value(self, node: Name) -> Any:
+        kind = self._named[node.name]
+        made = replace(node, local=True, named=True, type="list" if kind == MATCHES else kind, rules=self._rules)
+        span: dict[str, Any] = {"start": node.start, "end": node.end}
+        return Index(operand=made, index=Selector(choice=None, **span), **span) if kind == MATCHES else made
 
     def _candidates(self, name: str, rooted: bool) -> list[str]:
         """Returns the name qualified by its container, then by each outer container (cel-spec, name resolution)."""
@@ -161,6 +178,8 @@ class TypeChecker:
         if qualified is not None:
             return qualified
         operand = self.check(node.operand)
+        if is_plural(operand):
+            return replace(node, operand=operand, optional=False, type="list")
         if operand.type not in ("map", "dyn", "optional_type"):
             source = signatures.source_text(node.operand, self.text)
             self.add_finding(node, "E224", f"{source} is {signatures.describe_type(operand.type)}: it has no fields")
@@ -195,7 +214,11 @@ class TypeChecker:
         return None
 
     def _index(self, node: Index) -> Any:
+        if isinstance(node.index, Selector):
+            return check_selector(self, node, self.check(node.operand), {*self._locals, *self._named}, self._variables)
         operand, index = self.check(node.operand), self.check(node.index)
+        if is_plural(made := replace(node, operand=operand, index=index)):
+            return replace(made, type="list")
         if operand.type not in ("list", "map", "dyn", "optional_type"):
             source = signatures.source_text(node.operand, self.text)
             self.add_finding(node, "E224", f"{source} is {signatures.describe_type(operand.type)}: it has no items")
@@ -381,7 +404,11 @@ class TypeChecker:
         made = replace(node, operand=as_optional(operand) if node.name in ("optMap", "optFlatMap") else operand)
         match node.name:
             case "has":
-                if not isinstance(operand, Select):
+                if (test := check_presence(self, made)) is not None:
+                    return test
+                if isinstance(operand, Name):
+                    self.add_finding(node, "E223", "has is not written like this", "write has(body.note)")
+                elif not isinstance(operand, Select):
                     self.add_finding(node, "E224", "has() looks for a field", "has(body.note)")
                 return replace(made, type="bool")
             case "presence":

@@ -115,6 +115,21 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "Date formats", '`formatDate(t, "dd.MM.yyyy")`, `%Y-%M-%d`', "used as written, with a warning", "an error"
     ),
     # -- maps
+    "calculated_constant": Difference(
+        "Maps", '`validTo = "9999-12-31"` or `"0100"` in a map or a `set`', "9956 and 100", "refused by `esb check`"
+    ),
+    "field_named_text": Difference(
+        "Maps", "`code.text = 'body.name'` in a map", "`code` is the text `body.name`", "`code` has a field `text`"
+    ),
+    "quoted_name": Difference(
+        "Maps",
+        '`"Sr.No."` and `"service.name"` as keys of a map',
+        "nested fields",
+        "the first is one name; `esb check` refuses the second",
+    ),
+    "selector_keys": Difference(
+        "Maps", "`body.lines[qty=100]` in `set` or `remove`, for `100.0`", "no match", "a match"
+    ),
     # -- functions
     "format": Difference(
         "Functions",

@@ -10,9 +10,14 @@ ONE_ITEM: Final = "[]"
 
 
 class ItemScope(dict[str, Any]):
-    """`item`, and all variables of the outer scope. `item_names` are the names of the path that the item comes from."""
+    """`item`, and all variables of the outer scope. `item_names` are the names of the path that the item comes from.
 
-    __slots__ = ("_outer", "item_names")
+    `memo` keeps what is the same for all items, and `origins` has the paths of the named values. Both are those of the
+    outer scope unless they are set."""
+
+    __slots__ = ("_outer", "item_names", "memo", "origins")
+    memo: dict[Any, Any]
+    origins: Mapping[str, tuple[str, ...]]
 
     def __init__(self, outer: Mapping[str, Any], item: Any, item_names: tuple[str, ...] = ()) -> None:
         super().__init__(item=item)
@@ -30,7 +35,10 @@ class ItemScope(dict[str, Any]):
 
 
 def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
-    """The names of a path, with those of `item` in its place."""
-    if names[:1] != ("item",):
+    """The names of a path, with those of `item` or of a named value in its place. A computed value has none."""
+    if not names or names[0] == "body":
         return names
+    if names[0] != "item":
+        above = getattr(scope, "origins", {}).get(names[0], names[:1])
+        return (*above, *names[1:]) if above else ()
     return (*(getattr(scope, "item_names", ()) or ("", ONE_ITEM)), *names[1:])

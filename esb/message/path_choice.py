@@ -9,8 +9,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.message.config_format import ConfigFormat
 from esb.message.element_text import TEXT_KEY, operand_text
 from esb.message.positions import numbered_parts
+from esb.message.value_rules import key_of
 
 _NAME: Final = r"""[^.\[\]\s"'=!<>*]+"""
 _VALUE: Final = r""""([^"]*)"|'([^']*)'|([^\[\]"'=<>]*?)"""
@@ -28,6 +30,8 @@ class PathChoice(Struct, frozen=True):
     """The names that lead from an item to the compared value. Without names the item itself is compared."""
     value: str | None = None
     negated: bool = False
+    format: ConfigFormat | None = None
+    """The format that decides whether values are compared by their keys."""
 
     @classmethod
     def read(cls, found: re.Match[str]) -> PathChoice | None:
@@ -57,7 +61,19 @@ class PathChoice(Struct, frozen=True):
         `numbered` a field is compared by its first part."""
         if self.value is None:
             return True
-        return self.negated != any(_is_equal(found, self.value) for found in _values(item, self.field, numbered))
+        if any(_is_equal(found, self.value) for found in _values(item, self.field, numbered)):
+            return not self.negated
+        if self.format is not None and self.matches_key(item, numbered=numbered) != self.negated:
+            self.format.note("selector_keys", f"[{self.text}]")
+            return self.format.applies("selector_keys") != self.negated
+        return self.negated
+
+    def matches_key(self, item: Any, decimal_mark: str = "", *, numbered: bool = False) -> bool:
+        """Like `matches`, and values with the same key are equal too: 100, "100.0" and " 100"."""
+        if self.value is None:
+            return True
+        wanted, values = key_of(self.value), _values(item, self.field, numbered)
+        return self.negated != any(key_of(one, decimal_mark) == wanted or _is_equal(one, self.value) for one in values)
 
 
 def _values(value: Any, names: tuple[str, ...], numbered: bool) -> Iterator[Any]:

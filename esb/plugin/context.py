@@ -150,7 +150,7 @@ class Services(Protocol):
 
     def contract(self, name: str, /) -> Any: ...
 
-    def mapping(self, name: str, /) -> Any: ...
+    def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = (), /) -> Any: ...
 
     def lookup(self, name: str, /) -> Any: ...
 
@@ -308,9 +308,10 @@ class Context(Struct, frozen=True, kw_only=True):
         """The contract `NAME@VERSION` (esb.config.contracts.Contract)."""
         return self.services.contract(name)
 
-    def mapping(self, name: str) -> Any:
-        """The compiled `[map.NAME]` (esb.routing.mapping.Mapping)."""
-        return self.services.mapping(name)
+    def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = ()) -> Any:
+        """The compiled `[map.NAME]`. With `each` its result is a list: it maps each item of that expression, or each
+        group of items with the keys `by`."""
+        return self.services.mapping(name) if each is None else self.services.mapping(name, each, by)
 
     def lookup(self, name: str) -> Any:
         """The rows of `[lookup.NAME]` (esb.config.tables.lookup.Lookup)."""

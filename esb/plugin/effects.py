@@ -47,6 +47,10 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     the step has the member `contract`."""
     map: str | None = None
     """The `[map.NAME]` that the step applies."""
+    map_each: str | None = None
+    """The expression in the option `each`: the step applies the map to each item of this list."""
+    map_by: str | tuple[str, ...] = ()
+    """The expressions in the option `by`: the step applies the map to each group of items with equal keys."""
     lookup: str | None = None
     """The `[lookup.NAME]` that the step reads, or a target of that name in `Component.asks`."""
     decision: str | None = None

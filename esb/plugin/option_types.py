@@ -4,8 +4,9 @@ templates, secrets and encodings."""
 from __future__ import annotations
 
 import codecs
+import json
 import re
-from datetime import date, tzinfo
+from datetime import date, time, tzinfo
 from typing import Any, Final
 
 from msgspec import Struct
@@ -191,6 +192,12 @@ class Expression(str):
     __slots__ = ()
 
 
+class QuotedText(Expression):
+    """The expression for `{ text = "..." }`."""
+
+    __slots__ = ()
+
+
 class Template(str):
     """A text with `{CEL}` in it. A target gets its value in `delivery.values` under the option's name."""
 
@@ -287,6 +294,10 @@ def decode_option(kind: type, value: Any) -> Any:
     """msgspec's `dec_hook` for the option types. Raises ValueError with an example of the right spelling."""
     if kind in (Duration, DurationOrOff, Size, Rate, Percent, Encoding):
         return kind.parse(value)
+    if kind is Expression and isinstance(value, dict) and list(value) == ["text"] and isinstance(value["text"], str):
+        return QuotedText(json.dumps(value["text"], ensure_ascii=False))
+    if kind is Expression and isinstance(value, (date, time)):
+        raise ValueError(f'a date or a time is no expression; write {{ text = "{value.isoformat()}" }}')
     if kind in _TEXT_TYPES:
         if not isinstance(value, str):
             raise ValueError(f"Expected `str`, got `{type(value).__name__}`")

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -18,6 +18,7 @@ from esb.auth import finish_auth, for_component, open_auth
 from esb.clock import Clock, VirtualClock
 from esb.config.contracts import Contract, ContractFolder
 from esb.config.contracts.field_list import RULE_VARIABLES
+from esb.config.map_fields import Each
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
@@ -50,8 +51,8 @@ from esb.plugin.registry import Registry
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import allow_waiting
 from esb.redaction import Secrets
-from esb.routing.mapping import CompiledMap as CompiledMapping
-from esb.routing.mapping import compile_mapping
+from esb.routing.map_compiler import MapCompiler
+from esb.routing.mapping import CompiledMap, MappedList
 from esb.routing.masked_text import fill_masked
 from esb.routing.previews import IS_PREVIEW
 from esb.routing.row_use import RowCounter, note_missed, observe_lookup
@@ -63,6 +64,8 @@ from esb.store.counters.requests import Acknowledge, AskOwner, Count, CounterRep
 log = logging.getLogger("esb.health")
 
 T = TypeVar("T")
+_MEMO_KEY: Final = "#memo"
+"""The key in the scope of a message for the values that are the same for all items of a `[*]`."""
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -95,7 +98,10 @@ class ScopedProgram:
         return self.program.as_condition()
 
     def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
-        return self.program.evaluate(ItemScope(self._services.scope(message), item, ("body", *names, ONE_ITEM)))
+        outer = self._services.scope(message)
+        scope = ItemScope(outer, item, ("body", *names, ONE_ITEM))
+        scope.memo = outer.setdefault(_MEMO_KEY, {})
+        return self.program.for_items().evaluate(scope)
 
 
 class ScopedText:
@@ -129,7 +135,7 @@ class ScopedText:
 class ScopedMapping:
     """A compiled map over a message."""
 
-    def __init__(self, mapping: CompiledMapping, services: BusServices) -> None:
+    def __init__(self, mapping: CompiledMap | MappedList, services: BusServices) -> None:
         self._mapping = mapping
         self._services = services
 
@@ -145,7 +151,7 @@ class ScopedMapping:
     def apply(self, message: Message, /) -> Any:
         return self._mapping.apply(self._services.scope(message))
 
-    def drop_attributes(self, tree: dict[str, Any], /, *, warn: bool) -> None:
+    def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
         """Replaces the XML elements in a result of `apply` by their texts."""
         self._mapping.drop_attributes(tree, warn=warn)
 
@@ -232,7 +238,7 @@ class BusServices(Services):
         self._stack = AsyncExitStack()
         self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
         self._shared: dict[object, asyncio.Future[Any]] = {}
-        self._maps: dict[str, CompiledMapping] = {}
+        self._maps = MapCompiler(config.maps, self.environment)
         self._schema_caches: dict[object, SchemaCache] = {}
         self._scope: tuple[Message | None, Any, MessageScope | None] = (None, None, None)
 
@@ -399,16 +405,10 @@ class BusServices(Services):
     def contract(self, name: str, /) -> Contract:
         return self.contracts.get(name)
 
-    def mapping(self, name: str, /) -> ScopedMapping:
-        return ScopedMapping(self._compiled_map(name), self)
-
-    def _compiled_map(self, name: str) -> CompiledMapping:
-        if name not in self._maps:
-            spec = self.config.maps.get(name)
-            if spec is None:
-                raise OptionError("", f'no map named "{name}"', f"maps are {', '.join(self.config.maps)}", code="E207")
-            self._maps[name] = compile_mapping(spec, self.environment, self._compiled_map)
-        return self._maps[name]
+    def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = (), /) -> ScopedMapping:
+        if each is None:
+            return ScopedMapping(self._maps.compile(name), self)
+        return ScopedMapping(self._maps.compile_list(Each.of_options(each, by, name, ())), self)
 
     def lookup(self, name: str, /) -> Lookup:
         return _require(name, self._lookups, "lookup")

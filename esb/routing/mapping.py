@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.model import MapSpec
 from esb.errors import ExpressionError, MissingField, StepTimeout
-from esb.expressions import Environment, Optional, Program
+from esb.expressions import Optional, Program
 from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
+from esb.expressions.fields_read import root_of
 from esb.expressions.functions import Function
+from esb.expressions.invariants import ITEM_VARIABLES
 from esb.expressions.program import EvaluateFunction, build_function
-from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, known_origins, list_use, origin
-from esb.expressions.repetitions import ListUse, as_list, refuse_member
+from esb.expressions.repetition_codegen import item_origin, known_origins
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
-from esb.expressions.values import Uint
-from esb.message.absent_list import find_similar_name
+from esb.expressions.tree_access import unwrap_optional
+from esb.expressions.values import Uint, describe_value
 from esb.message.element_text import element_text, is_attribute
-from esb.message.item_scope import ItemScope, full_names
-from esb.message.tree_rules import TREE_RULES
+from esb.message.item_scope import ItemScope
+from esb.message.value_rules import has_no_value
+from esb.routing.map_scopes import NamedScope, each_use, item_scopes, program_in, value_origin
 
 log = logging.getLogger("esb.steps")
 InnerMap = Callable[[], "CompiledMap"]
@@ -32,28 +33,49 @@ _CEL_TYPES: Final = frozenset({Optional, Uint})
 _MAYBE_CEL_TYPES: Final = ("dyn", "optional_type", "uint")
 _PLAIN_FUNCTIONS: Final = ("int", "decimal", "string")
 """Functions that always return a plain value."""
-_MAX_INLINE_DEPTH: Final = 4
-"""Nested maps that are compiled into one function. Python allows 20 nested blocks."""
+_MAX_INLINE_DEPTH: Final = 3
+"""Inner maps that are compiled into the function of the outer one. Python allows 20 nested blocks."""
 
 
 class Field(Struct, frozen=True):
-    """One field of the new tree: a constant `value`, or the result of `program`. With `inner` that result is a list,
-    and each element is mapped. `place` names the field in errors."""
+    """One entry of a map (see `MapEntry`): a constant `value`, or the result of `program`. With `inner` that result is
+    a list, and each element, or each group with the keys `by`, is mapped. `place` names the field in errors. `maker` is
+    the map that has made the items of the value, here or in a named value."""
 
+    role: str
     path: tuple[str, ...]
     place: str
     value: Any = None
     program: Program | None = None
     inner: InnerMap | None = None
+    by: tuple[Program, ...] = ()
+    maker: InnerMap | None = None
 
-    def evaluate(self, scope: Mapping[str, Any]) -> Any:
-        """The value of this field. Raises ExpressionError."""
+    def evaluate(self, scope: Mapping[str, Any], *, by_field: bool = False) -> Any:
+        """The value of this field. Raises ExpressionError; an inner map names its field only with `by_field`."""
         if self.program is None:
             return self.value
         if self.inner is None:
-            return self.program.evaluate(scope)
+            return program_in(self.program, scope).evaluate(scope)
         mapping = self.inner()
-        return [mapping.apply_by_field(item) for item in item_scopes(self.program, scope, mapping.programs)]
+        apply = mapping.apply_by_field if by_field else mapping.prepare()
+        return [apply(item) for item in item_scopes(self.program, scope, mapping.programs, self.by)]
+
+    def evaluate_named(self, scope: Mapping[str, Any]) -> Any:
+        """The value of a `let`. A missing field keeps its own place, so that the reader can tell which one it is."""
+        try:
+            if self.inner is None:
+                return self.evaluate(scope)
+            return _run_or_explain(self.evaluate, partial(self.evaluate, by_field=True), scope)
+        except LazyMissingField:
+            raise
+        except ExpressionError as error:
+            raise _with_place(error, self.place) from error
+
+    @property
+    def origin(self) -> tuple[str, ...]:
+        """The path of the message that the value comes from."""
+        return () if self.program is None or self.inner is not None else value_origin(self.program.tree)
 
     @property
     def may_be_element(self) -> bool:
@@ -69,10 +91,10 @@ class Field(Struct, frozen=True):
 
     def without_attributes(self, value: Any, *, warn: bool) -> Any:
         """The value of this field with texts in the place of XML elements."""
-        if self.inner is None:
-            return [element_text(item) for item in value] if type(value) is list else element_text(value)
+        if self.maker is None or type(value) is not list:
+            return _texts_of(value)
         for item in value:
-            self.inner().drop_attributes(item, warn=warn)
+            self.maker().drop_attributes(item, warn=warn)
         return value
 
     def is_plain(self, within: frozenset[str]) -> bool:
@@ -85,33 +107,49 @@ class Field(Struct, frozen=True):
 class CompiledMap:
     """One compiled map. It is pure. The fields have the order of the configuration."""
 
-    def __init__(self, name: str, fields: Sequence[Field], functions: Mapping[str, Function], budget: int) -> None:
+    def __init__(
+        self, name: str, entries: Sequence[Field], functions: Mapping[str, Function], budget: int, *, is_for_items: bool
+    ) -> None:
         self.name = name
-        self.programs = tuple(field.program for field in fields)
-        self._fields = fields
+        self.programs = tuple(field.program for field in entries)
+        self._entries = entries
+        self._named = [(field, field.origin) for field in entries if field.role == "let"]
+        self._fields = fields = [field for field in entries if field.role != "let"]
         parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
         self._taken_whole = [
             (field.path[:-1], field.path[-1], field)
             for field in fields
-            if field.may_be_element and field.path not in parents
+            if field.role == "field" and field.may_be_element and field.path not in parents
         ]
+        self._copies = [field for field in fields if field.role == "copy"]
+        self._written = parents | {field.path for field in fields}
         self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
+        self._is_for_items = is_for_items
         self._function: EvaluateFunction | None = None
 
     def reads(self, within: frozenset[str] = frozenset()) -> frozenset[str]:
         """The paths of the fields that the map reads. The paths of a map for list elements begin with the list's
         path."""
         found: set[str] = set()
-        for field in self._fields:
+        for field in reversed(self._entries):
             above = frozenset() if field.program is None else field.program.fields
+            if field.role == "let":
+                found = _rooted(found, {field.path[0]: frozenset() if field.inner else above})
             found |= above
             if field.inner is not None and self.name not in within:
-                for path in field.inner().reads(within | {self.name}):
-                    root, rest = path[:4], path[4:]
-                    found |= {f"{one}{rest}" for one in above} if root == "item" else {path}
+                inner = field.inner().reads(within | {self.name}).union(*(key.fields for key in field.by))
+                roots = {"item": above, "outer": {"item" if self._is_for_items else "body"}, "index": frozenset[str]()}
+                found |= _rooted(inner, {**roots, "group": above} if field.by else roots)
         return frozenset(found)
+
+    def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
+        """Whether its code can stand in that of the outer map: no map in it needs a scope of its own for each item."""
+        roots = {root_of(path) for program in self.programs if program for path in program.fields}
+        if not depth or self._named or not roots.isdisjoint(("index", "outer")):
+            return False
+        return all(not field.by and field.inner().can_inline(depth - 1) for field in self._fields if field.inner)
 
     def is_plain(self, within: frozenset[str] = frozenset()) -> bool:
         """Whether the map certainly makes a plain tree of a plain body (see `Decoded`)."""
@@ -119,38 +157,42 @@ class CompiledMap:
 
     def apply(self, scope: Mapping[str, Any]) -> dict[str, Any]:
         """The new tree. Raises ExpressionError or MissingField with the map's field as its place."""
-        try:
-            tree: dict[str, Any] = (self._function or self.prepare())(scope)
-            return tree
-        except (StepTimeout, MemoryError):
-            raise
-        except Exception:
-            pass  # the evaluation field by field below names the field that failed
-        return self.apply_by_field(scope)
+        tree: dict[str, Any] = _run_or_explain(self._function or self.prepare(), self.apply_by_field, scope)
+        return tree
 
     def apply_by_field(self, scope: Mapping[str, Any]) -> dict[str, Any]:
         """The new tree, evaluated field by field. Slower than `apply`, but an error names its field."""
         tree: dict[str, Any] = {}
+        scope = self._with_named_values(scope)
         for field in self._fields:
             try:
-                value = field.evaluate(scope)
+                value = field.evaluate(scope, by_field=True)
             except ExpressionError as error:
                 raise _with_place(error, field.place) from error
-            _set_field(tree, field.path, value, field.place)
+            (_copy_fields if field.role == "copy" else _set_field)(tree, field.path, value, field.place)
         return tree
+
+    def _with_named_values(self, scope: Mapping[str, Any]) -> Mapping[str, Any]:
+        for field, names in self._named:
+            scope = NamedScope(scope, field.path[0], field.evaluate_named, names)
+        return scope
 
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
         for parents, name, field in self._taken_whole:
-            owner: Any = tree
-            for key in parents:
-                owner = owner.get(key) if type(owner) is dict else None
-            value = owner.get(name) if type(owner) is dict else None
+            owner = _object_at(tree, parents)
+            value = owner.get(name)
             if type(value) is not dict and type(value) is not list:
                 continue
-            if warn and field.inner is None and field.place not in self._warned:
+            if warn and field.maker is None and field.place not in self._warned:
                 self._warn_of_attributes(field, value if type(value) is list else [value])
             owner[name] = field.without_attributes(value, warn=warn)
+        for field in self._copies:
+            owner = _object_at(tree, field.path)
+            copied = {name: value for name, value in owner.items() if (*field.path, name) not in self._written}
+            if warn and field.place not in self._warned:
+                self._warn_of_attributes(field, list(copied.values()))
+            owner.update((name, _texts_of(value)) for name, value in copied.items())
 
     def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
         """Logs the first attribute that a field leaves out and that no other field takes."""
@@ -169,32 +211,74 @@ class CompiledMap:
             compiler.namespace |= {
                 "OWN": _CEL_TYPES,
                 "put": _set_field,
+                "copy": _copy_fields,
                 "listed": _require_list,
                 "Inner": ItemScope,
             }
-            self.write_lines(compiler, "d", frozenset())
+            if self._named:
+                compiler.add_line(f"s = {compiler.constant(self._with_named_values)}(s)")
+            self.write_lines(compiler, "d")
             compiler.add_line("return d")
             self._function = build_function(compiler.module_source(), compiler, f"map.{self.name}", self._budget)[1]
         return self._function
 
-    def write_lines(self, writer: ExpressionCompiler, tree: str, within: frozenset[str]) -> None:
-        """Writes the code that makes the new tree in the variable `tree`. Maps that enclose this one (`within`) are
-        called, not written again."""
+    def write_lines(self, writer: ExpressionCompiler, tree: str) -> None:
+        """Writes the code that makes the new tree in the variable `tree`."""
         writer.add_line(f"{tree} = {{}}")
-        started: set[str] = set()
+        started: set[tuple[str, ...]] = set()
         for field in self._fields:
-            _write_field(field, writer, tree, within | {self.name}, new=field.path[0] not in started)
-            started.add(field.path[0])
+            writer.changing = ITEM_VARIABLES if self._is_for_items else frozenset()
+            _write_field(field, writer, tree, new=started.isdisjoint((field.path[:1], ())))
+            started.add(field.path[:1])
 
 
-def _write_field(field: Field, writer: ExpressionCompiler, tree: str, within: frozenset[str], *, new: bool) -> None:
+class MappedList:
+    """The list that a step with `each` makes. `mapping` has it as its only field."""
+
+    KEY: Final = "each"
+
+    def __init__(self, mapping: CompiledMap) -> None:
+        self._mapping = mapping
+        self.reads = mapping.reads
+        self.is_plain = mapping.is_plain
+
+    def apply(self, scope: Mapping[str, Any]) -> Any:
+        """The new list. Raises like `CompiledMap.apply`."""
+        return self._mapping.apply(scope)[self.KEY]
+
+    def drop_attributes(self, items: Any, *, warn: bool) -> None:
+        """Replaces the XML elements that the fields of the items have taken by their texts."""
+        self._mapping.drop_attributes({self.KEY: items}, warn=warn)
+
+
+def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Mapping[str, Any]) -> Any:
+    """The result of `run`. After an error `explain` takes over, which names the field that fails."""
+    try:
+        return run(scope)
+    except (StepTimeout, MemoryError):
+        raise
+    except Exception:
+        pass  # leaves the block first, so that the next error has no context
+    return explain(scope)
+
+
+def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set[str]:
+    """The paths, with the paths that a variable stands for in its place."""
+    return {one + path[len(root_of(path)) :] for path in paths for one in roots.get(root_of(path), (root_of(path),))}
+
+
+def _write_field(field: Field, writer: ExpressionCompiler, tree: str, *, new: bool) -> None:
     """Writes the lines that set one field. `new`: no earlier field has set anything at the beginning of its path."""
-    kind = "" if field.program is None else field.program.type
-    value = writer.constant(field.value) if field.program is None else writer.metered_value(field.program.tree)
-    if field.inner is not None and field.program is not None:
-        kind, value = "", _write_each(field.program, field.inner, writer, value, within)
-    call = f"put({tree}, {field.path!r}, {value}, {field.place!r})"
-    if len(field.path) > 1 and not new:
+    if field.program is None:
+        kind, value = "", writer.constant(field.value)
+    elif field.inner is None:
+        kind, value = field.program.type, writer.metered_value(field.program.tree)
+    elif field.by or not field.inner().can_inline():
+        kind, value = "", writer.assign(f"{writer.constant(field.evaluate)}(s)", None)
+    else:
+        kind, value = "", _write_each(field.program, field.inner, writer, writer.metered_value(field.program.tree))
+    call = f"{'copy' if field.role == 'copy' else 'put'}({tree}, {field.path!r}, {value}, {field.place!r})"
+    if field.role == "copy" or (len(field.path) > 1 and not new):
         writer.add_line(call)
         return
     written = value
@@ -207,47 +291,19 @@ def _write_field(field: Field, writer: ExpressionCompiler, tree: str, within: fr
         writer.add_line(f"{tree}[{field.path[0]!r}] = {value}")
 
 
-def _write_each(
-    program: Program, inner: InnerMap, writer: ExpressionCompiler, elements: str, within: frozenset[str]
-) -> str:
+def _write_each(program: Program, inner: InnerMap, writer: ExpressionCompiler, elements: str) -> str:
     """Writes the loop that maps each list element, with the element as `item`. Returns the name of the new list."""
     result, item, one = writer.new_name("l"), writer.new_name("i"), writer.new_name("d")
     known = known_origins(writer)
     names = writer.origins[item] = item_origin(program.tree, known)
     scope = f"Inner({writer.scope}, {item}, full_names(s, {names!r}))"
-    use = writer.constant(_each_use(program, inner().programs, known))
+    use = writer.constant(each_use(program, inner().programs, known))
     elements = f"{elements} if type({elements}) is list else listed(as_list(s, {elements}, {use}))"
     writer.add_line(f"{result} = []")
     with writer.indented(f"for {item} in ({elements}):", block=True), writer.bound({"item": item}, scope):
-        if inner().name in within or len(within) >= _MAX_INLINE_DEPTH:
-            writer.add_line(f"{one} = {writer.constant(lambda scope: inner().prepare()(scope))}({scope})")
-        else:
-            inner().write_lines(writer, one, within)
+        inner().write_lines(writer, one)
         writer.add_line(f"{result}.append({one})")
     return result
-
-
-def item_scopes(program: Program, scope: Mapping[str, Any], users: Sequence[Program | None]) -> list[ItemScope]:
-    """A scope for each item of the list of an `each`. `users` are the expressions over the items. Raises
-    ExpressionError."""
-    value = _evaluate_list(program, scope)
-    if type(value) is not list:
-        value = as_list(scope, value, _each_use(program, users, {}))
-    if value is None:
-        return []
-    if not isinstance(value, list):
-        path = program.text.removeprefix("body.")
-        paths = "..." if path == program.text or "(" in path else f'"{path}"'
-        text = f"each needs a list; declare it with arrays = [{paths}] at the read"
-        raise ExpressionError(text, text=program.text)
-    names = full_names(scope, item_origin(program.tree, {}))
-    return [ItemScope(scope, element, names) for element in value]
-
-
-def _each_use(program: Program, users: Sequence[Program | None], known: Mapping[str, Names]) -> ListUse:
-    """Describes the value of `each`, with the fields that its map reads of an item."""
-    trees = [one.tree for one in users if one is not None]
-    return list_use(program.tree, known, kind="list", fields=fields_of_variable(trees, "item"))
 
 
 def _is_plain(node: Any, names: frozenset[str] = frozenset({"body", "item"})) -> bool:
@@ -279,23 +335,48 @@ def _require_list(elements: Any) -> list[Any]:
     return elements
 
 
+def _texts_of(value: Any) -> Any:
+    return [element_text(item) for item in value] if type(value) is list else element_text(value)
+
+
+def _object_at(tree: Any, path: tuple[str, ...]) -> dict[str, Any]:
+    """The object at a path; an empty one when there is none."""
+    for key in path:
+        tree = tree.get(key) if type(tree) is dict else None
+    return tree if type(tree) is dict else {}
+
+
 def _set_field(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
-    """Sets a field; an optional without a value leaves it out. Containers on the path are copied first, since an
-    earlier field may have taken them from the message."""
+    """Sets a field; an optional without a value leaves it out."""
     if type(value) is Optional:
         if not value.has_value:
             return
         value = value.value
     elif type(value) is Uint:
         value = int(value)
-    for key in path[:-1]:
+    _own_object(tree, path[:-1], place)[path[-1]] = value
+
+
+def _copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
+    """Sets all fields of the value in the object at the path. No value has no fields."""
+    value = unwrap_optional(value)
+    if isinstance(value, Mapping):
+        _own_object(tree, path, place).update(value)
+    elif not has_no_value(value):
+        raise ExpressionError(f"{place} needs an object, and this is {describe_value(value)}", code="M254", place=place)
+
+
+def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
+    """The object at a path. Those on the way are copied, since an earlier field may have taken them from the
+    message."""
+    for key in path:
         inner = tree.get(key, {})
         if not isinstance(inner, dict):
             raise ExpressionError(f"{place} cannot be set: {key} is not a map", code="M282", place=place)
         inner = dict(inner)
         tree[key] = inner
         tree = inner
-    tree[path[-1]] = value
+    return tree
 
 
 def _with_place(error: ExpressionError, place: str) -> ExpressionError:
@@ -304,61 +385,3 @@ def _with_place(error: ExpressionError, place: str) -> ExpressionError:
     placed = error.place.startswith("map.")
     text = str(error) if placed else f"{place}: {error}"
     return kind(text, code=error.code, text=error.text, offset=error.offset, place=error.place if placed else place)
-
-
-def compile_mapping(spec: MapSpec, environment: Environment, find_map: Callable[[str], CompiledMap]) -> CompiledMap:
-    """Compiles a map. `find_map` returns an inner map by its name, when it is first needed. Raises
-    ExpressionProblems."""
-    fields = [
-        _compile_field(path, f"map.{spec.name}.{'.'.join(path)}", value, environment, find_map)
-        for path, value in _flatten(spec.fields)
-    ]
-    mapping = CompiledMap(spec.name, fields, environment.functions, environment.budget)
-    environment.add_group(mapping)
-    return mapping
-
-
-def _flatten(fields: Mapping[str, Any], above: tuple[str, ...] = ()) -> list[tuple[tuple[str, ...], Any]]:
-    """The fields with their paths. Dotted keys and `{ ... }` both mean nested objects."""
-    found: list[tuple[tuple[str, ...], Any]] = []
-    for key, value in fields.items():
-        path = (*above, *key.split("."))
-        if isinstance(value, Mapping) and set(value) != {"text"} and set(value) != {"each", "map"}:
-            found += _flatten(value, path)
-        else:
-            found.append((path, value))
-    return found
-
-
-def _compile_field(
-    path: tuple[str, ...], place: str, value: Any, environment: Environment, find_map: Callable[[str], CompiledMap]
-) -> Field:
-    match value:
-        case str():
-            return Field(path, place, program=environment.compile(value))
-        case {"text": text}:
-            return Field(path, place, text)
-        case {"each": each, "map": name}:
-            return Field(path, place, program=environment.compile(each), inner=partial(find_map, name))
-        case _:
-            return Field(path, place, value)
-
-
-def _evaluate_list(program: Program, scope: Mapping[str, Any]) -> Any:
-    """The value of `each`. None when the last name of its path is absent, and no similar name stands beside it."""
-    try:
-        return program.evaluate(scope)
-    except LazyMissingField as error:
-        node = program.tree
-        is_path = isinstance(node, Select) or (isinstance(node, Index) and isinstance(node.index, Constant))
-        if not is_path or error.offset < node.operand.end:
-            raise
-        rules, names = TREE_RULES[getattr(scope, "format", "")], full_names(scope, origin(node.operand, {}))
-        if error.field == rules.messages and rules.is_one_message(error.owner):
-            return [error.owner]
-        if similar := find_similar_name(str(error.field), error.owner, names[-1] if names else ""):
-            text = f'{error.place} is missing; did you mean "{similar:.80}"?'
-            raise MissingField(text, text=error.text, offset=error.offset, place=error.place) from None
-        if names == ("body",):
-            refuse_member(rules, error.owner, str(error.field), error.place)
-        return None

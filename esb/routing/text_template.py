@@ -8,14 +8,16 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
+from esb.config.map_fields import item_variables
 from esb.errors import ExpressionError, MessageError, OptionError
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
 from esb.expressions.escaping import placeholder_text
 from esb.expressions.lexer import tokenize
+from esb.expressions.selectors import EVERY
 from esb.message.message import Message
 from esb.plugin.context import TextFormat, ValueWriter
-from esb.routing.mapping import item_scopes
+from esb.routing.map_scopes import item_scopes, program_in
 
 MAX_TEMPLATE_CHARACTERS: Final = 1_000_000
 MAX_TEXT_CHARACTERS: Final = 64_000_000
@@ -113,11 +115,13 @@ class TextTemplate:
             raise _fault(tag, f"{{{tag.kind} ...}} without its {{end}}", "write {end} behind its last line")
         if places | {self._format.place} != {place}:
             raise _fault(tag, "the block ends within a tag or quotes, or begins there", "close them in the block")
+        program = program.with_all_matches(EVERY) if tag.kind == "each" else program
         return Block(tag.kind, program, nodes, otherwise, self._format.separator, users)
 
     def _program(self, token: Token, has_item: bool) -> Program:
+        named = item_variables(is_grouped=False) if has_item else {}
         try:
-            self.programs.append(self._environments[has_item].compile(token.text))
+            self.programs.append(self._environments[has_item].compile(token.text, named))
         except ExpressionProblems as problems:
             raise _located(problems, token.offset) from None
         return self.programs[-1]
@@ -127,7 +131,8 @@ def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Varia
     for node in (node for node in nodes if not isinstance(node, str)):
         inner = variables
         if isinstance(node, Block) and node.kind == "each":
-            inner = {**variables, "item": collector.items(node.program.tree, variables)}
+            outer = variables.get("item", BODY["body"])
+            inner = {**variables, "item": collector.items(node.program.tree, variables), "outer": outer}
         else:
             collector.use(node.program.tree, variables)
         if isinstance(node, Block):
@@ -187,7 +192,7 @@ def _fill(nodes: Sequence[Node], scope: Mapping[str, Any]) -> str:
 def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
     program = node.program
     if isinstance(node, Placeholder):
-        value = program.evaluate(scope)
+        value = program_in(program, scope).evaluate(scope)
         try:
             return node.write(value, lambda: placeholder_text(value, None, program.text))
         except ValueError as error:
@@ -199,7 +204,7 @@ def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
         if not items:
             return _fill(node.otherwise, scope)
         return _joined(filter(str.strip, texts) if node.separator else texts, node.separator)
-    is_true = program.truth(scope)
+    is_true = program_in(program, scope).truth(scope)
     if not isinstance(is_true, bool):
         raise program.not_bool(is_true)
     return _fill(node.nodes if is_true else node.otherwise, scope)

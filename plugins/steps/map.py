@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Component, Context, Message, StepEffect, TreePath, hook
+from esb import Component, Context, Message, OptionError, StepEffect, TreePath, hook
 
 
 class CompiledMap(Protocol):
@@ -25,9 +25,13 @@ class CompiledMap(Protocol):
 
 class MapOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`into` is the path in the body for the result; without it the result replaces the body. `attributes`:
-    whether a field that takes an XML element gets its attributes too, or only its text (`"warn"` logs that)."""
+    whether a field that takes an XML element gets its attributes too, or only its text (`"warn"` logs that).
+    With `each` the result is a list: the map makes its items from the items of this expression, or from their groups
+    with the keys `by`."""
 
     name: str
+    each: str | None = None
+    by: str | tuple[str, ...] = ()
     into: str | None = None
     attributes: bool | Literal["warn"] | None = None
 
@@ -57,14 +61,16 @@ class Map:
 
 
 def _effect(options: MapOptions) -> StepEffect:
-    if options.into is None:
-        return StepEffect(body="mapped", map=options.name)
-    return StepEffect(body="same", sets=(options.into,), map=options.name)
+    effect = StepEffect(body="mapped", map=options.name, map_each=options.each, map_by=options.by)
+    return effect if options.into is None else replace(effect, body="same", sets=(options.into,))
 
 
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:
     into = None if options.into is None else TreePath.field(options.into, "into")
-    return nullcontext(Map(context.mapping(options.name), into, attributes=options.attributes))
+    if options.by and options.each is None:
+        raise OptionError("by", "by groups the items of each", "add each = 'body.rows'", code="E111")
+    mapping = context.mapping(options.name, options.each, options.by)
+    return nullcontext(Map(mapping, into, attributes=options.attributes))
 
 
 @hook

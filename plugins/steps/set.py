@@ -173,7 +173,8 @@ def _effect(options: SetOptions) -> StepEffect:
 
 
 def _open(options: SetOptions, context: Context) -> AbstractAsyncContextManager[Set]:
-    return nullcontext(Set([(_parse_path(path), context.expression(text)) for path, text in options.fields.items()]))
+    paths = [_parse_path(text).in_format(context.config_format) for text in options.fields]
+    return nullcontext(Set(list(zip(paths, map(context.expression, options.fields.values()), strict=True))))
 
 
 @hook

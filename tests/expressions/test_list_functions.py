@@ -91,7 +91,7 @@ def test_a_sum_reads_texts_with_the_decimal_mark_of_their_file() -> None:
 )
 def test_each_item_costs_a_step(call: str) -> None:
     with pytest.raises(BudgetExceeded):
-        Environment(budget=500).compile(f"body.map(y, body.{call})").evaluate({"body": list(range(30))})
+        Environment(budget=500).compile(f"body.map(y, (y < 0 ? [] : body).{call})").evaluate({"body": list(range(30))})
 
 
 def test_a_range_over_the_budget_is_not_made() -> None:

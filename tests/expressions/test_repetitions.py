@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 from support.shapes import environment, hl7, scope_of, value_of
 
-from esb.config.model import MapSpec
 from esb.errors import ExpressionError, MissingField
-from esb.routing.mapping import CompiledMap, compile_mapping
+from tests.support.maps import compiled
 
 ONE = hl7("PID|1||7^^^NORTH||DOE^JANE||||||||555-1234||||||000-00-0000", "OBX|1|TX|A||long text|||H", "ZPI|1|x")
 ORDER = '<Order><Name>Ann</Name><Lines><Line n="1"><Sku>A</Sku><Qty>2</Qty></Line></Lines><Tags><Tag>red</Tag></Tags><Notes/></Order>'
@@ -179,11 +178,9 @@ def mapped(text: str, each: str, **fields: Any) -> Any:
     """The list that `each` makes, which must be the same at once and field by field."""
     specs = {"outer": {"x": {"each": each, "map": "inner"}}, "inner": fields, "deep": {"v": "item.1"}}
 
-    def find(name: str) -> CompiledMap:
-        return compile_mapping(MapSpec(name=name, place=(), fields=specs[name]), environment(), find)
-
-    made = find("outer").apply(scope_of(text))
-    assert made == find("outer").apply_by_field(scope_of(text))
+    mapping = compiled(environment(), **specs)
+    made = mapping.apply(scope_of(text))
+    assert made == mapping.apply_by_field(scope_of(text))
     return made["x"]
 
 

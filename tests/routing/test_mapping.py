@@ -8,25 +8,12 @@ from typing import Any
 
 import pytest
 
-from esb.config.model import MapSpec
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import Environment
 from esb.expressions.program import compile_source
-from esb.routing.mapping import CompiledMap, compile_mapping
+from tests.support.maps import compiled
 
 ORDER = {"Country": "AT", "Total": "149.50", "Customer": {"Name": "Example"}, "Lines": [{"Sku": "A"}, {"Sku": "B"}]}
-
-
-def compiled(environment: Environment, **maps: Mapping[str, Any]) -> CompiledMap:
-    """The first of these maps."""
-    made: dict[str, CompiledMap] = {}
-
-    def find(name: str) -> CompiledMap:
-        if name not in made:
-            made[name] = compile_mapping(MapSpec(name=name, place=(), fields=maps[name]), environment, find)
-        return made[name]
-
-    return find(next(iter(maps)))
 
 
 @pytest.mark.parametrize(

@@ -83,7 +83,7 @@ class FakeServices:
     def contract(self, name: str, /) -> Any:
         raise OptionError("", f"no contract {name}")
 
-    def mapping(self, name: str, /) -> Any:
+    def mapping(self, name: str, each: str | None = None, by: Any = (), /) -> Any:
         raise OptionError("", f"no map {name}")
 
     def lookup(self, name: str, /) -> Any:

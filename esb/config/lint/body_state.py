@@ -16,9 +16,11 @@ from esb.config.lint.edited_paths import Advice, body_path, compared_texts, join
 from esb.config.lint.table_columns import AddedRow, missing_in_rows, rows_after
 from esb.config.lint.two_meanings import reversed_elements, two_meanings
 from esb.config.lint.unknown_fields import FieldAccessChecker, KnownFields, LocatedText
+from esb.config.map_fields import Computed, Each, expressions_of
 from esb.config.model import CaseSpec, ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec, TopicSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
+from esb.config.sections.unavailable import each_of_step
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.operator_types import describe_type
 from esb.message.tree_rules import TreeRules
@@ -191,7 +193,7 @@ class BodyFlow:
         if effect.is_check and not self._only_notes_faults(step):
             known = self._fields.fields_of_contract(str(effect.contract)) or known
         elif effect.map is not None and after.kind == "mapped":
-            known = self._fields.fields_of_map(effect.map)
+            known = self._fields.fields_of_map(effect.map, is_list=effect.map_each is not None)
         if effect.body == "written":
             after = replace(after, header_once=step.place in self._header_once_places)
         rows = rows_after(step, body.added_rows, self._config)
@@ -226,7 +228,7 @@ class BodyFlow:
         if effect.contract is not None and body.has_only_rows:
             self._check_row_contract(effect.contract, where)
         if effect.map is not None:
-            self._check_map(effect.map, where, body)
+            self._check_map(step, where, body)
         if effect.decision is not None and effect.decision in self._config.decisions:
             for column, text in self._config.decisions[effect.decision].when.items():
                 self._check_fields(text, ("decision", effect.decision, "when", column), body, template=False)
@@ -285,13 +287,14 @@ class BodyFlow:
     def _check_map_texts(self, name: str, above: tuple[str, ...], rules: TreeRules) -> None:
         """Checks the fields of a map, and of the maps that it uses, for texts with separators."""
         spec = self._config.maps.get(name) if rules.joined_text is not None and len(above) < _MAX_MAP_DEPTH else None
-        for path, value in leaves({} if spec is None else spec.fields):
-            kind = path[-1] if len(path) > 1 and path[-1] in ("text", "each", "map") else ""
-            keys = (*above, *".".join(map(str, path[:-1] if kind else path)).split("."))
-            if kind == "map":
-                self._check_map_texts(str(value), keys, rules)
-            elif isinstance(value, str) and kind != "each":
-                self._check_joined(json.dumps(value) if kind else value, ("map", name, *path), keys, rules)
+        for entry in () if spec is None else (entry for entry in spec.entries if entry.role == "field"):
+            keys, value = (*above, *entry.path), entry.value
+            if isinstance(value, Each):
+                self._check_map_texts(value.map, keys, rules)
+            elif isinstance(value, Computed):
+                self._check_joined(value.text, value.place, keys, rules)
+            elif isinstance(value.value, str):
+                self._check_joined(json.dumps(value.value), value.place, keys, rules)
 
     def _check_joined(self, text: str, place: Place, keys: tuple[str, ...], rules: TreeRules) -> None:
         if (program := self._expressions.parse_expression(text, "item")) is not None:
@@ -329,17 +332,16 @@ class BodyFlow:
             )
             self._diagnostics.warn(where, "W327", message, 'name the columns: columns = ["id", "name"]')
 
-    def _check_map(self, name: str, place: Place, body: BodyState) -> None:
-        """Checks the fields that a map reads."""
-        spec = self._config.maps.get(name)
+    def _check_map(self, step: StepSpec, place: Place, body: BodyState) -> None:
+        """Checks the fields that the map of a step reads."""
+        spec = self._config.maps.get(str(step.effect.map))
         is_reported = False
-        for path, value in leaves({} if spec is None else spec.fields):
-            if isinstance(value, str) and (len(path) == 1 or path[-1] not in ("text", "map")):
-                field = self._unread_field(value, body, template=False)
-                if field and not is_reported:
-                    self._report_unread(place, f"the map uses {field}")
-                    is_reported = True
-                self._check_fields(value, ("map", name, *path), body, template=False)
+        for value in (*expressions_of(each_of_step(step)), *(() if spec is None else spec.expressions)):
+            field = self._unread_field(value.text, body, template=False)
+            if field and not is_reported:
+                self._report_unread(place, f"the map uses {field}")
+                is_reported = True
+            self._check_fields(value.text, value.place, body, template=False)
 
     def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
         message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'

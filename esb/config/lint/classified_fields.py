@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import MapSpec
+from esb.config.map_fields import Computed, Each, MapSpec
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
 
@@ -28,7 +28,8 @@ SAFE: Final = ""
 """The label of a field that a step has protected or removed."""
 
 _KEY: Final = r"""\.\??(\w+)\b(?!\()|\[\??["']([^"']*)["']\]"""
-_REFERENCE: Final = re.compile(rf"""(?<![\w."'])(body|header|item|local|parent|raw)\b((?:{_KEY}|\[\d+\])*)""")
+_SELECTOR: Final = r"\[(?:\*|[@#\w.:-]+ *!?=[^\[\]=]*)\]"
+_REFERENCE: Final = re.compile(rf"""(?<![\w."'])([A-Za-z_]\w*)\b((?:{_KEY}|\[\d+\]|{_SELECTOR})*)""")
 
 
 class Classified(Struct, frozen=True):
@@ -83,7 +84,7 @@ class Classified(Struct, frozen=True):
         """The labels within the value of an expression. `item` is the path that this variable stands for."""
         found: dict[Keys, str] = {}
         for match in _REFERENCE.finditer(text):
-            names = tuple(dotted or quoted for dotted, quoted in re.findall(_KEY, match[2]))
+            names = tuple(dotted or quoted for dotted, quoted in re.findall(_KEY, re.sub(_SELECTOR, "", match[2])))
             keys = (*item, *names) if match[1] == "item" and item else (match[1], *names)
             below = dict(self._below(tuple(map(str.lower, keys)) if match[1] == "header" else keys))
             if match[0] == text.strip():
@@ -93,25 +94,29 @@ class Classified(Struct, frozen=True):
                     found[()] = label
         return found
 
-    def in_map(self, fields: Mapping[str, Any], maps: Mapping[str, MapSpec], item: Keys = ()) -> Labels:
-        """The labels within the result of a map."""
-        found: dict[Keys, str] = {}
-        for name, value in fields.items():
-            inner: Labels = self.in_expression(value, item) if isinstance(value, str) else {}
-            if isinstance(value, Mapping) and set(value) == {"each", "map"}:
-                inner = self._in_each(str(value["each"]), str(value["map"]), maps, item)
-            elif isinstance(value, Mapping) and set(value) != {"text"}:
-                inner = self.in_map(value, maps, item)
-            found |= {(*name.split("."), *keys): label for keys, label in inner.items()}
+    def in_map(self, name: str, maps: Mapping[str, MapSpec]) -> Labels:
+        """The labels within the result of a map. It is left out of `maps` for its inner maps, since it may use
+        itself."""
+        others = {key: spec for key, spec in maps.items() if key != name}
+        state, found = self, dict[Keys, str]()
+        for entry in maps[name].entries if name in maps else ():
+            value = entry.value
+            inner = state.in_expression(value.text) if isinstance(value, Computed) else {}
+            inner = state.in_each(value, others) if isinstance(value, Each) else inner
+            if entry.role == "let":
+                state = state.with_values(entry.path, inner)
+            else:
+                found |= {(*entry.path, *keys): label for keys, label in inner.items()}
         return found
 
-    def _in_each(self, items: str, name: str, maps: Mapping[str, MapSpec], item: Keys) -> Labels:
-        """The inner map is left out of `maps`, since it may use itself."""
-        source = self.in_expression(items, item)
-        if name not in maps:
+    def in_each(self, each: Each, maps: Mapping[str, MapSpec]) -> Labels:
+        """The labels within the items of a list that a map makes."""
+        source = self.in_expression(each.items.text)
+        if each.map not in maps:
             return source
-        others = {key: spec for key, spec in maps.items() if key != name}
-        return self.with_values(("item",), source).in_map(maps[name].fields, others)
+        state = self.with_values(("outer",), self.in_expression("item") or self.in_expression("body"))
+        state = state.with_values(("group",), source) if each.by else state
+        return state.with_values(("item",), source).in_map(each.map, maps)
 
     def _below(self, keys: Keys) -> Iterator[tuple[Keys, str]]:
         """The labels within the value at a path."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from esb.expressions.selectors import ends_with_selector
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
 
 _GUARDS: Final = frozenset({"has", "default", "optional"})
@@ -71,8 +72,8 @@ def _read_chain(node: Any, known: LoopPaths, *, guarded: bool, negated: bool) ->
 
 
 def _is_list_index(node: Index) -> bool:
-    """Whether the index is the number of a list item."""
-    return isinstance(node.index, Constant) and isinstance(node.index.value, int)
+    """Whether the index is the number of a list item, or a selector."""
+    return ends_with_selector(node) or (isinstance(node.index, Constant) and isinstance(node.index.value, int))
 
 
 def path_of(node: Any, known: LoopPaths) -> tuple[str, ...] | None:

@@ -65,6 +65,8 @@ def check_given_fields(config: Config, diagnostics: Diagnostics, expressions: Ex
         if isinstance(text, str):
             for program in expressions.parse_in_any_scope(text, is_template):
                 for message, hint, offset in given.unknown_in(program, route, place):
+                    if place[0] == "map" and hint.startswith("write carry"):
+                        hint = f"the item around this one is outer; or {hint}"
                     diagnostics.warn(place, "W470", message, hint, offset=max(text.find(program.text), 0) + offset)
 
 

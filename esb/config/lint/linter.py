@@ -16,6 +16,7 @@ from esb.config.lint.duplicate_targets import check_duplicate_targets
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
+from esb.config.lint.map_checks import MapChecker
 from esb.config.lint.packed_bodies import check_packed_bodies
 from esb.config.lint.plain_secrets import check_plain_secrets
 from esb.config.lint.replies import ReplyRules
@@ -86,6 +87,7 @@ class Linter:
         self._diagnostics = diagnostics
         self._context = context
         self._expressions = ExpressionChecker(config, registry, diagnostics)
+        self._maps = MapChecker(config, diagnostics, self._expressions, has_own_uuid="uuid" in registry.functions)
         self._fields = FieldAccessChecker(config, diagnostics, self._expressions)
         self._exclusive = ExclusiveNames(config, diagnostics)
         self._seen: set[Place] = set()
@@ -93,7 +95,8 @@ class Linter:
         self._header_once_places: set[Place] = set()
 
     def run(self) -> None:
-        """Runs every check."""
+        """Runs every check. Maps come first, since the others need their named values."""
+        self._maps.check()
         for item in self._context.expressions:
             self._expressions.check(item.text, item.place, template=item.is_template)
             if item.is_template and item.place[-1] not in ("once", "order_by"):
@@ -106,7 +109,6 @@ class Linter:
             self._check_target(target)
         for route in self._config.routes.values():
             self._check_route(route)
-        self._expressions.check_maps()
         self._expressions.check_decisions()
         check_canary(self._config, self._diagnostics, self._expressions)
         CaseReachability(self._config, self._diagnostics, self._expressions).check()
@@ -264,7 +266,6 @@ class Linter:
         """Checks that the sections exist that a step uses. An invalid section counts, since it is reported itself."""
         config, effect = self._config, step.effect
         if effect.map is not None:
-            self._expressions.add_body_map(effect.map)
             self._check_reference(effect.map, config.maps, option_place(step, effect.map), "map", "E207")
         if effect.decision is not None:
             known = config.raw_values.get("decision", {})

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
+from esb.config.map_fields import Computed, Fixed
 from esb.config.model import Config, Place
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
@@ -36,11 +37,11 @@ def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple
     """Texts that are the same for every message, each with its place and its name."""
     for path, value in leaves(dict(config.var)):
         yield ("var", *path), str(path[-1]), value
-    for name, spec in config.maps.items():
-        for path, value in leaves(dict(spec.fields)):
-            is_text = len(path) > 1 and path[-1] == "text"
-            field = str(path[-2] if is_text else path[-1])
-            yield ("map", name, *path), field, value if is_text else _constant_value(value, expressions)
+    for entry in (entry for spec in config.maps.values() for entry in spec.entries):
+        if isinstance(written := entry.value, Fixed):
+            yield written.place, "".join(entry.path[-1:]), written.value
+        elif isinstance(written, Computed):
+            yield written.place, "".join(entry.path[-1:]), _constant_value(written.text, expressions)
     for route in config.routes.values():
         for step in steps_before_delivery(route, config.targets):
             fields = step.main_value if isinstance(step.main_value, dict) else {}

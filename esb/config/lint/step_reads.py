@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
+from esb.config.map_fields import Computed, Each, item_variables
 from esb.config.model import Config, StepSpec
 from esb.config.sections.option_values import leaves
+from esb.config.sections.unavailable import each_of_step
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, COMPUTED, Origin, Read, ReadCollector, Value, Variables
+from esb.expressions.values import type_name
 from esb.message.tree_path import TreePath, chooses_items
 from esb.plugin.members import StepMembers
 from esb.plugin.option_types import Expression, Template
@@ -51,8 +54,10 @@ class StepReads(ReadCollector):
             for column, text in decision.when.items():
                 self.place = ("decision", decision.name, "when", column)
                 self.use_value(self._follow_text(text, BODY))
-        if step.effect.map is not None:
-            self.add_map(step.effect.map, BODY)
+        if (each := each_of_step(step)) is not None:
+            self._add_each(each, BODY, {}, ())
+        elif step.effect.map is not None:
+            self.add_map(step.effect.map, BODY, {})
 
     def add_programs(self, programs: Iterable[Program | str]) -> None:
         """Adds the reads of expressions, or of the segments of a template."""
@@ -60,9 +65,11 @@ class StepReads(ReadCollector):
             if isinstance(program, Program):
                 self.use(program.tree)
 
-    def _follow_text(self, text: str, variables: Variables, *, is_list: bool = False) -> Value:
+    def _follow_text(
+        self, text: str, variables: Variables, types: Mapping[str, str] = {}, *, is_list: bool = False
+    ) -> Value:
         try:
-            tree = self._environment.compile(text).tree
+            tree = self._environment.compile(text, types).tree
         except ExpressionProblems:
             return COMPUTED
         return self.items(tree, variables) if is_list else self.follow(tree, variables)
@@ -76,17 +83,34 @@ class StepReads(ReadCollector):
             self.use_value(frozenset({Origin((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
         return frozenset({Origin(path.keys[: path.choices[-1][0]])})
 
-    def add_map(self, name: str, variables: Variables, within: tuple[str, ...] = ()) -> None:
-        spec = self._config.maps.get(name)
-        if spec is None:
-            return
-        for path, value in leaves(spec.fields):
-            self.place = ("map", name, *path)
-            if path[-1] == "each":
-                items = self._follow_text(value, variables, is_list=True)
-                loop = spec.fields
-                for key in path[:-1]:
-                    loop = loop[key]
-                self.add_map(loop["map"], {**variables, "item": items})
-            elif isinstance(value, str) and path[-1] not in ("map", "text"):
-                self.use_value(self._follow_text(value, variables))
+    def add_map(self, name: str, variables: Variables, types: Mapping[str, str], within: tuple[str, ...] = ()) -> None:
+        """Adds the reads of a map. `types` are those of its named values. A map within itself uses its whole item."""
+        if name in within:
+            self.use_value(variables["item"])
+        spec = None if name in within else self._config.maps.get(name)
+        for entry in () if spec is None else spec.entries:
+            value, found, kind = entry.value, COMPUTED, "dyn"
+            if isinstance(value, Each):
+                self._add_each(value, variables, types, (*within, name))
+            elif isinstance(value, Computed):
+                self.place = value.place
+                with self._guarded(entry.role == "let"):  # only its readers fail when it is missing
+                    found = self._follow_text(value.text, variables, types)
+                with suppress(ExpressionProblems):
+                    kind = self._environment.compile(value.text, types).named_type
+            else:
+                kind = type_name(value.value)
+            if entry.role == "let":
+                variables, types = {**variables, entry.path[0]: found}, {**types, entry.path[0]: kind}
+            else:
+                self.use_value(found)
+
+    def _add_each(self, each: Each, variables: Variables, types: Mapping[str, str], within: tuple[str, ...]) -> None:
+        self.place = each.items.place
+        items = self._follow_text(each.items.text, variables, types, is_list=True)
+        inner = {**variables, "item": items, "index": COMPUTED, "outer": variables.get("item", BODY["body"])}
+        types = {**types, **item_variables(is_grouped=bool(each.by))}
+        for key in each.by:
+            self.place = key.place
+            self.use_value(self._follow_text(key.text, inner, types))
+        self.add_map(each.map, {**inner, "group": items} if each.by else inner, types, within)

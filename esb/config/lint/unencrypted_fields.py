@@ -18,6 +18,7 @@ from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, 
 from esb.config.lint.contract_shape import Shape, read_shape
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.sections.unavailable import each_of_step
 from esb.errors import EsbError, Problem
 from esb.message.topic_names import topic_matches
 from esb.plugin.option_types import Template
@@ -124,7 +125,7 @@ class UnencryptedFields:
         elif effect.body not in ("same", "written", "mapped"):
             state = replace(state, names=None)
         if effect.map is not None:
-            state = self._after_map(effect.map, next(iter(effect.sets), "body"), state)
+            state = self._after_map(step, next(iter(effect.sets), "body"), state)
         for text, place in expressions_in(step):
             if (path := str(place[-1])) in effect.sets:
                 keys = state.keys_of(path)
@@ -137,10 +138,11 @@ class UnencryptedFields:
             state = state.with_values(state.keys_of(path), {(): f"{path} (decrypted)"})
         return state if effect.contract is None else state.with_contract(self._fields_of(effect.contract, state))
 
-    def _after_map(self, name: str, into: str, state: Classified) -> Classified:
-        fields = self._config.maps[name].fields if name in self._config.maps else {}
-        state = state.with_values(state.keys_of(into), state.in_map(fields, self._config.maps))
-        names = frozenset(key.partition(".")[0] for key in fields)
+    def _after_map(self, step: StepSpec, into: str, state: Classified) -> Classified:
+        maps, name, each = self._config.maps, str(step.effect.map), each_of_step(step)
+        state = state.with_values(state.keys_of(into), state.in_each(each, maps) if each else state.in_map(name, maps))
+        paths = [entry.path for entry in maps[name].entries if entry.role != "let"] if name in maps else []
+        names = frozenset(path[0] for path in paths) if all(paths) else None
         return replace(state, format="", names=names) if into == "body" else state
 
     def _fields_of(self, contract: str, state: Classified) -> Labels:

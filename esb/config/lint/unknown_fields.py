@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -15,6 +15,7 @@ from esb.config.contracts.schema_expander import contract_files
 from esb.config.lint.contract_shape import UNKNOWN_SHAPE, Shape, TextShape, has_names_for_numbers, read_shape
 from esb.config.lint.fields_read import FieldPath, fields_read, path_of
 from esb.config.lint.unknown_items import unknown_names
+from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import steps_before_delivery
@@ -122,33 +123,38 @@ class FieldAccessChecker:
         except (ConfigError, OSError):
             return []
 
-    def fields_of_map(self, name: str) -> KnownFields | None:
-        """The known fields of a body that this map has built."""
-        spec = self._maps.get(name)
-        return None if spec is None else KnownFields(f"map {name}", self._shape_of_map(spec.fields, (name,)))
+    def fields_of_map(self, name: str, *, is_list: bool = False) -> KnownFields | None:
+        """The known fields of a body that this map has built, or of a list of such items."""
+        shape = self._shape_of_map(name, ())
+        return KnownFields(f"map {name}", Shape(items=shape) if is_list else shape) if shape.known else None
 
-    def _shape_of_map(self, fields: Mapping[str, Any], through: tuple[str, ...]) -> Shape:
-        """The shape of a map's result. A field with optional(...) in it may be missing."""
-        shape = Shape(closed=True)
-        for key, value in fields.items():
-            path = key.split(".")
-            shape = shape.with_field(path, self._shape_of_field(value, through))
-            if not (isinstance(value, str) and ("optional" in value or "?" in value)):
-                shape = shape.with_required(path)
+    def _shape_of_map(self, name: str, through: tuple[str, ...]) -> Shape:
+        """The shape of a map's result. Nothing is known of an object into which other fields are copied."""
+        if name not in self._maps or name in through:
+            return UNKNOWN_SHAPE
+        shape, entries = Shape(closed=True), self._maps[name].entries
+        for entry in (entry for entry in entries if entry.role == "field"):
+            shape = shape.with_field(entry.path, self._shape_of_value(entry.value, (*through, name)))
+            if not self._may_be_left_out(entry.value):
+                shape = shape.with_required(entry.path)
+        for entry in sorted((entry for entry in entries if entry.role == "copy"), key=lambda entry: -len(entry.path)):
+            shape = shape.with_field(entry.path, UNKNOWN_SHAPE)
         return shape
 
-    def _shape_of_field(self, value: Any, through: tuple[str, ...]) -> Shape:
-        if isinstance(value, str):
-            program = self._expressions.parse_expression(value, "item")
-            return UNKNOWN_SHAPE if program is None or program.type not in _CERTAIN_TYPES else Shape(type=program.type)
-        if not isinstance(value, Mapping) or set(value) == {"text"}:
-            return UNKNOWN_SHAPE
-        if set(value) == {"each", "map"}:
-            spec = self._maps.get(str(value["map"]))
-            if spec is None or spec.name in through:
-                return UNKNOWN_SHAPE
-            return Shape(items=self._shape_of_map(spec.fields, (*through, spec.name)))
-        return self._shape_of_map(value, through)
+    def _may_be_left_out(self, value: Computed | Fixed | Each) -> bool:
+        if not isinstance(value, Computed):
+            return False
+        program = self._expressions.parse_expression(value.text, "item")
+        return (
+            "optional" in value.text or "?" in value.text or (program is not None and program.type == "optional_type")
+        )
+
+    def _shape_of_value(self, value: Computed | Fixed | Each, through: tuple[str, ...]) -> Shape:
+        if isinstance(value, Each):
+            items = self._shape_of_map(value.map, through)
+            return Shape(items=items) if items.known else UNKNOWN_SHAPE
+        program = self._expressions.parse_expression(value.text, "item") if isinstance(value, Computed) else None
+        return UNKNOWN_SHAPE if program is None or program.type not in _CERTAIN_TYPES else Shape(type=program.type)
 
     def check(self, located: LocatedText, body: KnownFields) -> None:
         """Reports fields that the contract does not have, and optional ones in conditions that a missing field makes

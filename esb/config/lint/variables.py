@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from esb.config.lint.body_state import expressions_in
 from esb.config.lint.fields_read import fields_read
+from esb.config.map_fields import expressions_of
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import used_maps, with_inner_steps
+from esb.config.sections.unavailable import each_of_step, used_maps, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 from esb.errors import OptionError
 from esb.expressions import Program, TemplateProgram
@@ -122,10 +122,9 @@ class _Flow:
         self.readings.append(Reading(step, step.place, known))
         for text, place in expressions_in(step):
             self._read(text, place, known, is_template=isinstance(text, Template))
-        for place in used_maps(step.effect.map or "", config.maps, set()):
-            for path, value in leaves(config.maps[str(place[1])].fields):
-                if isinstance(value, str) and (len(path) == 1 or path[-1] not in ("text", "map")):
-                    self._read(value, (*place, *path), known)
+        maps = [config.maps[str(place[1])] for place in used_maps(step.effect.map or "", config.maps, set())]
+        for value in (*expressions_of(each_of_step(step)), *(value for spec in maps for value in spec.expressions)):
+            self._read(value.text, value.place, known)
         if (decision := config.decisions.get(step.effect.decision or "")) is not None:
             for column, when in decision.when.items():
                 self._read(when, ("decision", decision.name, "when", column), known)

@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from datetime import MAXYEAR, MINYEAR, datetime
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
+from esb.config.lint.constants import check_calculated, looks_like_code
 from esb.config.lint.step_reads import StepReads
 from esb.config.lint.table_columns import missing_in_calls
 from esb.config.model import Config, Place
 from esb.config.sections.holidays import holidays_in
 from esb.config.sections.lookups import expression_functions
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.writer import format_key, format_value
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
 from esb.expressions.date_functions import DateFunctions
 from esb.expressions.time_checks import review_written
 from esb.message.config_format import ConfigFormat
+from esb.plugin.option_types import QuotedText
 from esb.plugin.registry import Registry
 from esb.redaction import Secrets, is_secret
 
@@ -37,14 +41,16 @@ _VARIABLES: Final[Mapping[Scope, frozenset[str]]] = {
 _IDENTIFIER: Final = re.compile(r"\w+")
 _LOOKUP_CALL: Final = re.compile(r"""\blookup\(\s*(["'])([^"']*)\1""")
 """A call of `lookup` with the name of the lookup."""
-_BARE_UUID: Final = re.compile(r"(?<![\w.:])uuid\(\s*\)")
+_READS_FIELD: Final = re.compile(r"\b(body|item|outer)[.\[]")
 _SCOPE_HINTS: Final = {
     "item": "item exists only in a map that each uses, and in a set whose path has [*] or another choice",
+    "index": "index exists only in a map that each uses",
+    "outer": "outer exists only in a map that each uses",
+    "group": "group exists only in a map that each uses with by",
     "status": "status and reply exist only in the ok of a target",
     "reply": "status and reply exist only in the ok of a target",
 }
 _LOGIN_HEADERS: Final = frozenset({"authorization", "proxy-authorization", "cookie", "x-api-key", "api-key"})
-_MAP_FIELD_HINT: Final = 'write { text = "EUR" } or { each = CEL, map = "NAME" }'
 
 
 def build_environment(config: Config, registry: Registry) -> Environment:
@@ -91,15 +97,6 @@ def with_bus_times(value: Any, config: Config) -> Any:
     return value
 
 
-def _texts_of(fields: Mapping[str, Any], place: Place) -> Iterator[tuple[Place, str]]:
-    """The expressions of a map with their places."""
-    for key, value in fields.items():
-        if isinstance(value, str):
-            yield (*place, key), value
-        elif isinstance(value, Mapping) and set(value) != {"text"}:
-            yield from _texts_of(value, (*place, key))
-
-
 class ExpressionChecker:
     """Compiles and checks expressions. Problems of a text are cached, however often it is used."""
 
@@ -109,17 +106,21 @@ class ExpressionChecker:
         self._registry = registry
         self.checked: list[tuple[Place, int, Program]] = []
         """Each valid expression with its place, and its offset in the text there."""
-        self._body_maps: set[str] = set()
-        self._problems: dict[tuple[str, bool, Scope], ExpressionProblems] = {}
+        self._format = ConfigFormat(config.format)
+        self._named: dict[str, Mapping[str, str]] = {}
+        """The named values of each expression of a map, once it has been checked."""
+        self._problems: dict[tuple[str, bool, Scope, frozenset[Any]], ExpressionProblems] = {}
         functions = expression_functions(config, registry)
         self._environments = {
             scope: environment_of(config, functions, ConfigFormat(config.format), variables)
             for scope, variables in _VARIABLES.items()
         }
 
-    def parse_expression(self, text: str, scope: Scope = "message") -> Program | None:
-        """Compiles an expression; None when it is invalid."""
-        found = self._compile(text, False, scope)
+    def parse_expression(
+        self, text: str, scope: Scope = "message", named: Mapping[str, str] | None = None
+    ) -> Program | None:
+        """Compiles an expression; None when it is invalid. Without `named` it has the named values of its map."""
+        found = self._compile(text, False, scope, self._named.get(text, {}) if named is None else named)
         return found if isinstance(found, Program) else None
 
     def parse_template(self, text: str) -> TemplateProgram | None:
@@ -146,8 +147,14 @@ class ExpressionChecker:
         found = self.parse_expression(text, "item") or self.parse_expression(text, "batch")
         return [] if found is None else [found]
 
-    def check(self, text: str, place: Place, *, template: bool, scope: Scope = "message") -> None:
-        """Reports the problems of a text at its place."""
+    def check(
+        self, text: str, place: Place, *, template: bool, scope: Scope = "message", named: Mapping[str, str] = {}
+    ) -> None:
+        """Reports the problems of a text at its place. `named` has the types of the named values of a map."""
+        if named:
+            self._named[text] = named
+        if isinstance(text, QuotedText):
+            self.check_constant_text(json.loads(text), place, scope)
         if template and "{" not in text and "}" not in text:
             return
         known = self._config.raw_values.get("lookup", {})  # a lookup with an invalid file is defined too
@@ -161,7 +168,7 @@ class ExpressionChecker:
                 self._diagnostics.unavailable.setdefault(place, reason)
         if _LOOKUP_CALL.search(text):
             self._check_lookup_columns(text, place, template, scope)
-        if isinstance(problems := self._compile(text, template, scope), ExpressionProblems):
+        if isinstance(problems := self._compile(text, template, scope, named), ExpressionProblems):
             for finding in problems.findings:
                 hint = self._improve_hint(finding.hint, text, finding.offset, finding.length, place)
                 message = f"{message_prefix(place)}{finding.message}"
@@ -176,6 +183,8 @@ class ExpressionChecker:
                 )  # fmt: skip
         else:
             self._report_warnings(problems, place)
+            if isinstance(problems, Program):
+                check_calculated(problems, place, self._diagnostics, self._format)
 
     def _report_warnings(self, compiled: Program | TemplateProgram, place: Place) -> None:
         parts = [compiled] if isinstance(compiled, Program) else compiled.segments
@@ -201,20 +210,23 @@ class ExpressionChecker:
         plugin = self._registry.refused_plugin(word[0]) if finding.code == "E222" and word is not None else None
         return "" if plugin is None else f"the plugin {plugin.name} was not loaded: {plugin.refused}"
 
-    def _compile(self, text: str, template: bool, scope: Scope) -> Program | TemplateProgram | ExpressionProblems:
-        key = (text, template, scope)
+    def _compile(
+        self, text: str, template: bool, scope: Scope, named: Mapping[str, str] = {}
+    ) -> Program | TemplateProgram | ExpressionProblems:
+        key = (text, template, scope, frozenset(named.items()))
         if key in self._problems:
             return self._problems[key]
         environment = self._environments[scope]
         try:
-            return environment.compile_template(text) if template else environment.compile(text)
+            return environment.compile_template(text) if template else environment.compile(text, named)
         except ExpressionProblems as problems:
             self._problems[key] = problems
             return problems
 
     def _improve_hint(self, hint: str, text: str, offset: int, length: int, place: Place) -> str:
         word = text[offset : offset + length]
-        if place[0] == "map" and text.isidentifier() and text != "item" and not hint.startswith("did you mean"):
+        is_word = text.isidentifier() and text not in ("item", "index", "outer", "group")
+        if (place[0] == "map" and is_word and not hint.startswith("did you mean")) or looks_like_code(text):
             return f'for the text write {{ text = "{text}" }}'
         return _SCOPE_HINTS.get(word, hint)
 
@@ -223,57 +235,24 @@ class ExpressionChecker:
         secret = name.lower() in _LOGIN_HEADERS or is_secret(name)
         return secret and bool(text.strip()) and not text.startswith("secret:") and "{" not in text
 
-    def add_body_map(self, name: str) -> None:
-        """Marks a map as one that builds a body, so that it has no `item`."""
-        self._body_maps.add(name)
-
     def check_decisions(self) -> None:
         """Checks the expressions that the conditions of decision tables are compared with."""
         for name, decision in self._config.decisions.items():
             for column, text in decision.when.items():
                 self.check(text, ("decision", name, "when", column), template=False)
 
-    def check_maps(self) -> None:
-        """Checks the fields of every map. A map that only an `each` uses has the variable `item`."""
-        for name, spec in self._config.maps.items():
-            scope: Scope = "message" if name in self._body_maps else "item"
-            self._check_map_fields(spec.fields, ("map", name), scope)
-            if "uuid" not in self._registry.functions:
-                self._warn_of_equal_uuids(spec.fields, ("map", name), scope)
-
-    def _warn_of_equal_uuids(self, fields: Mapping[str, Any], place: Place, scope: Scope) -> None:
-        """Warns where `uuid()` is meant to give several values: in a map for items, or in a second field."""
-        places = [here for here, text in _texts_of(fields, place) for _ in _BARE_UUID.findall(text)]
-        for here in places if scope == "item" else places[1:]:
-            hint = "write uuid(item.id) with a field that differs" if scope == "item" else 'write uuid("a name")'
-            self._diagnostics.warn(here, "W770", f"{message_prefix(here)}uuid() has one value for a message", hint)
-
-    def _check_map_fields(self, fields: Mapping[str, Any], place: Place, scope: Scope) -> None:
-        """Checks map fields: a string is CEL, `{ text = }` a text, `{ each = CEL, map = NAME }` a list, any other `{
-        ... }` an object."""
-        for key, value in fields.items():
-            here: Place = (*place, key)
-            if isinstance(value, str):
-                self.check(value, here, template=False, scope=scope)
-            elif isinstance(value, Mapping):
-                self._check_nested_field(value, here, scope)
-            elif isinstance(value, (list, float)) or type(value).__module__ == "datetime":
-                message = f"{message_prefix(place)}{key} has an invalid value"
-                self._diagnostics.add(here, "E174", message, "write CEL in quotes, a number, true or false")
-
-    def _check_nested_field(self, value: Mapping[str, Any], place: Place, scope: Scope) -> None:
-        keys = set(value)
-        if keys == {"text"} and isinstance(value["text"], str):
+    def check_constant_text(self, text: str, place: Place, scope: Scope, named: Mapping[str, str] = {}) -> None:
+        """Reports a `{ text = ... }` at this place that may be meant as a field `text` with an expression."""
+        is_inline = self._diagnostics.source_map.is_inline(place)
+        if is_inline and _READS_FIELD.search(text) is None:
             return
-        if keys == {"each", "map"} and isinstance(value["each"], str):
-            self.check(value["each"], (*place, "each"), template=False, scope=scope)
-            if str(value["map"]) not in self._config.maps:
-                message = f'{message_prefix(place)}no map named "{value["map"]}"'
-                hint = suggest_name(str(value["map"]), self._config.maps)
-                self._diagnostics.add((*place, "map"), "E207", message, hint, offset=0)
-        elif keys & {"text", "each"}:
-            self._diagnostics.add(
-                place, "E174", f"{message_prefix(place)}a field of a map cannot have this value", _MAP_FIELD_HINT
-            )
-        else:
-            self._check_map_fields(value, place, scope)
+        program = self.parse_expression(text, scope, named)
+        if program is None or (is_inline and not program.fields):
+            return
+        is_strict, key = self._format.applies("field_named_text"), format_key(str(place[-1]))
+        field = f"""{key}.'["text"]'""" if place[0] == "map" else format_key(f"{place[-1]}.text")
+        quoted = format_value(json.dumps(text, ensure_ascii=False))
+        hint = f"write {field} = {format_value(text)} for a field text, or {key} = {quoted} for the text"
+        found = "can be a text, or the expression of a field text" if is_strict else "is sent as a text"
+        report = self._diagnostics.add if is_strict else self._diagnostics.warn
+        report((*place, "text"), "E431" if is_strict else "W431", f"{message_prefix(place)}{text:.60} {found}", hint)

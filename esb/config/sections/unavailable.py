@@ -4,9 +4,9 @@ out, or a package that is not installed. Pure functions."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
 
-from esb.config.model import MapSpec, Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.map_fields import Each, MapSpec
+from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
 from esb.plugin.remote_steps import requested_route
 
 
@@ -84,13 +84,13 @@ def used_maps(name: str, maps: Mapping[str, MapSpec], seen: set[str]) -> Iterato
     if name in maps and name not in seen:
         seen.add(name)
         yield maps[name].place
-        for inner in _maps_in_fields(maps[name].fields):
+        for inner in maps[name].inner_maps:
             yield from used_maps(inner, maps, seen)
 
 
-def _maps_in_fields(fields: Mapping[str, Any]) -> Iterator[str]:
-    for value in fields.values():
-        if isinstance(value, Mapping):
-            if isinstance(value.get("map"), str) and "each" in value:
-                yield value["map"]
-            yield from _maps_in_fields(value)
+def each_of_step(step: StepSpec) -> Each | None:
+    """The list that a step makes with a map; None when it applies the map to the body."""
+    effect = step.effect
+    if effect.map is None or effect.map_each is None:
+        return None
+    return Each.of_options(effect.map_each, effect.map_by, effect.map, step.place)

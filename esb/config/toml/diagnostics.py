@@ -160,6 +160,11 @@ class SourceMap:
         found = self.location(place)
         return found is not None and found[1] in found[0].positions
 
+    def is_inline(self, place: Place) -> bool:
+        """Whether the table at a place is written in braces."""
+        found = self.location(place)
+        return found is None or found.file.positions.is_inline(found.path)
+
     def locate(self, place: Place, problem: Problem, offset: int | None = None, *, key: bool = False) -> Problem:
         """The problem with its file, line and column. `offset` counts characters within a text value; `key` points to
         the key instead of the value. Logins are removed from URLs in the message."""

@@ -60,6 +60,10 @@ class Positions:
         """Whether this path has a `[header]`."""
         return path in self._headers
 
+    def is_inline(self, path: KeyPath) -> bool:
+        """Whether the table at this path is written in braces, not as a header or with dotted keys."""
+        return path not in self._offsets or self._text[self._offsets[path].value] == "{"
+
     def position(self, path: KeyPath, *, key: bool = False) -> tuple[int, int] | None:
         """Line and column of a value, or of its key. A path that does not exist gives the nearest enclosing value."""
         for length in range(len(path), 0, -1):

@@ -68,5 +68,5 @@ def _shared_inputs(config: Config, spec: ComponentSpec) -> Any:
     shared = config.format, config.secrets, config.namespaces, contracts, login
     if spec.component.trusted:
         return shared
-    maps = {name: item.fields for name, item in config.maps.items()}
+    maps = {name: item.entries for name, item in config.maps.items()}
     return *shared, config.var, maps, config.lookups, config.decisions

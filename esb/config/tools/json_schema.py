@@ -310,7 +310,10 @@ def type_schema(kind: Any) -> Schema:
     if origin in (tuple, list, frozenset):
         return {"type": "array", "items": type_schema(inner[0])}
     if isinstance(origin, type) and issubclass(origin, Mapping):
-        return {"type": "object", "additionalProperties": type_schema(inner[1])}
+        value = type_schema(inner[1])
+        if inner[1] is units.Expression:
+            value = {"anyOf": [value, _closed_object({"text": _TEXT}, ["text"])]}
+        return {"type": "object", "additionalProperties": value}
     if isinstance(kind, type) and issubclass(kind, Struct):
         return _struct_schema(kind)
     return dict(_TEXT) if isinstance(kind, type) and issubclass(kind, str) else {}

@@ -26,6 +26,7 @@ class LateXPath:
     """Returns one text, a list when there are several matches, or the number or boolean that the path computes."""
 
     wants_scope = True
+    reads_item = False
 
     def __call__(self, scope: Mapping[str, Any], path: Any) -> Any:
         return self._xpath(scope, path)

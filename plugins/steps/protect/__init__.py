@@ -56,7 +56,7 @@ class ReplaceFields:
 
     def __init__(self, name: str, options: DecryptOptions, convert: Conversion, context: Context) -> None:
         self._name = name
-        self._paths = _parse_paths(options)
+        self._paths = [path.in_format(context.config_format) for path in _parse_paths(options)]
         self._secret = options.key
         self._key_id = options.key_id if isinstance(options, ProtectOptions) else None
         self._convert = convert

@@ -72,7 +72,7 @@ async def test_if_runs_a_step_only_when_it_is_true() -> None:
 async def test_a_map_keeps_order_nests_and_leaves_out_what_is_missing() -> None:
     more = """
 [map.m]
-"head.id" = 'body.id'
+head.id = 'body.id'
 total = 'decimal(body.total)'
 currency = { text = "EUR" }
 note = 'optional(body.note)'

@@ -1,0 +1,129 @@
+"""Reads `[map.NAME]` into its entries. This is the only place that knows how they are written."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import date, time
+from decimal import Decimal
+from typing import Any, Final
+
+from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec
+from esb.config.model import Place
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.writer import format_key
+from esb.message.config_format import ConfigFormat
+
+_COPY_KEY: Final = "..."
+_LET_KEY: Final = re.compile(r"let +([A-Za-z_][A-Za-z0-9_]*)")
+_EXACT_NAME: Final = re.compile(r"""\[(?:"(.*)"|'(.*)')\]""", re.DOTALL)
+_CLEAR_PATH: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}(\.[0-9]+)+|[^.]+\.(@[^.]+|#text)")
+"""Quoted keys that can only mean nested fields: `"PID.5.1"`, `"Order.@id"`."""
+_CLEAR_NAME: Final = re.compile(r"^\.|\.$|\.[.\s]|\s\.")
+"""Quoted keys that can only mean one name: `"Sr.No."`, `"Art. No"`."""
+_EACH_HINT: Final = """write { each = CEL, map = "NAME" }, with or without by, or '["each"]' for such a field"""
+
+
+def read_map(name: str, fields: Mapping[str, Any], diagnostics: Diagnostics, format: ConfigFormat) -> MapSpec:
+    """The map of a table. An invalid entry is reported and left out."""
+    place: Place = ("map", name)
+    entries = list(_MapReader(diagnostics, format).read_table(fields, (), place))
+    # TOML puts `a.y` beside an earlier `a.x`, and so before a named value that stands between them.
+    entries.sort(key=lambda entry: entry.role != "let")
+    return MapSpec(name, place, fields, tuple(entries))
+
+
+class _MapReader:
+    def __init__(self, diagnostics: Diagnostics, format: ConfigFormat) -> None:
+        self._diagnostics = diagnostics
+        self._format = format
+        self._named: set[str] = set()
+
+    def read_table(self, table: Mapping[str, Any], above: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
+        for key, written in table.items():
+            here: Place = (*place, key)
+            if key == _COPY_KEY:
+                yield from self._read_copies(written, above, here)
+            elif named := _LET_KEY.fullmatch(key):
+                yield from self._read_named(named[1], written, here)
+            elif self._is_object(written, here):
+                yield from self.read_table(written, (*above, *self._names(key, here)), here)
+            elif (value := self._read_value(written, here)) is not None:
+                yield MapEntry("field", (*above, *self._names(key, here)), value)
+
+    def _read_copies(self, written: Any, path: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
+        texts = {(*place, at): one for at, one in enumerate(written)} if isinstance(written, list) else {place: written}
+        for here, text in texts.items():
+            if isinstance(text, str):
+                yield MapEntry("copy", path, Computed(text, here))
+            else:
+                self._refuse(here, '"..." takes an expression whose value is an object', """write "..." = 'item'""")
+
+    def _read_named(self, name: str, written: Any, place: Place) -> Iterator[MapEntry]:
+        if name in self._named:
+            self._refuse(place, f"there is already a value named {name}", "choose another name")
+        elif self._is_object(written, place):
+            self._refuse(place, f"let {name} cannot have fields", """write an expression: '{"a": body.a}'""")
+        elif (value := self._read_value(written, place)) is not None:
+            self._named.add(name)
+            yield MapEntry("let", (name,), value)
+
+    def _names(self, key: str, place: Place) -> list[str]:
+        """The names that one key of TOML stands for."""
+        if exact := _EXACT_NAME.fullmatch(key):
+            return [exact[2] if exact[1] is None else exact[1]]
+        names = key.split(".")
+        if len(names) == 1 or _CLEAR_PATH.fullmatch(key):
+            return names
+        is_strict, is_name = self._format.applies("quoted_name"), _CLEAR_NAME.search(key) is not None
+        if is_strict and is_name:
+            return [key]
+        hint = f"""write '["{key}"]' for one field with this name"""
+        hint += "" if is_name else f", or {'.'.join(map(format_key, names))} without the quotes for nested fields"
+        if is_strict:
+            message = f'{message_prefix(place)}"{key}" can be one name or nested fields'
+            self._diagnostics.add(place, "E431", message, hint, key=True)
+        else:
+            message = f'{message_prefix(place)}"{key}" is split at its dots into nested fields'
+            self._diagnostics.warn(place, "W431", message, hint, key=True)
+        return names
+
+    def _is_object(self, written: Any, place: Place) -> bool:
+        """Whether a value is a table of fields. TOML reads `code.text = 'x'` like `code = { text = 'x' }`, so the
+        spelling decides."""
+        if not isinstance(written, Mapping):
+            return False
+        is_inline = self._diagnostics.source_map.is_inline
+        if "each" in written:
+            return "map" not in written and not is_inline(place)
+        if set(written) != {"text"} or isinstance(written["text"], Mapping):
+            return True
+        may_be_field = self._format.applies("field_named_text") or not isinstance(written["text"], str)
+        return may_be_field and not is_inline(place)
+
+    def _read_value(self, written: Any, place: Place) -> Computed | Fixed | Each | None:
+        match written:
+            case str():
+                return Computed(written, place)
+            case int() | Decimal():
+                return Fixed(written, place)
+            case {"each": str(items), "map": str(name), **rest} if _is_keys(by := rest.pop("by", [])) and not rest:
+                return Each.of_options(items, by, name, place)
+            case {"each": _}:
+                self._refuse(place, "a field of a map cannot have this value", _EACH_HINT)
+            case {"text": str(text)}:
+                return Fixed(text, (*place, "text"))
+            case {"text": _}:
+                self._refuse(place, "a field of a map cannot have this value", 'write { text = "EUR" }, in quotes')
+            case date() | time():
+                self._refuse(place, f"{place[-1]} has an invalid value", f'write {{ text = "{written.isoformat()}" }}')
+            case _:
+                self._refuse(place, f"{place[-1]} has an invalid value", "write CEL in quotes, a number, true or false")
+        return None
+
+    def _refuse(self, place: Place, message: str, hint: str) -> None:
+        self._diagnostics.add(place, "E174", message_prefix(place) + message, hint)
+
+
+def _is_keys(by: Any) -> bool:
+    return isinstance(by, str) or (isinstance(by, list) and all(isinstance(key, str) for key in by))

@@ -1,0 +1,137 @@
+"""Selectors in the paths of expressions: `Order[*].Product[*]`, `Party[@role=BY].Name`. Finds them in a tree, and
+follows their steps through a message."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.errors import ExpressionError
+from esb.expressions.operators import Meter, TypeMismatch
+from esb.expressions.syntax_tree import Index, Select, Selector
+from esb.expressions.tree_access import KeyAbsent, is_bare_element, list_index, position_owner, unwrap_optional
+from esb.message.absent_list import find_similar_name
+from esb.message.element_text import TEXT_KEY
+from esb.message.path_choice import PathChoice
+from esb.message.positions import is_position
+from esb.message.tree_rules import TREE_RULES
+from esb.message.value_rules import key_of
+
+EVERY: Final = PathChoice("*")
+MATCHES: Final = "matches"
+"""The type of a named value whose path has a selector. Each use decides whether it wants one match or all."""
+
+
+def split_path(node: Any) -> tuple[Any, list[Any]]:
+    """The part of a path before its first selector, and the nodes from that selector on. A path without a selector has
+    no such nodes."""
+    head, steps, count, part = node, list[Any](), 0, node
+    while isinstance(part, (Select, Index)) and not part.optional and not _takes_one_match(part):
+        steps.append(part)
+        if ends_with_selector(part):
+            head, count = part.operand, len(steps)
+        part = part.operand
+    return head, steps[:count][::-1]
+
+
+def ends_with_selector(node: Any) -> bool:
+    """Whether the last step of a path is a selector."""
+    return isinstance(node, Index) and isinstance(node.index, Selector)
+
+
+def _takes_one_match(node: Any) -> bool:
+    """Whether the node is the `[0]` of `Party[@role=BY][0]`."""
+    is_index = isinstance(node, Index) and node.index.type in ("int", "uint")
+    return is_index and ends_with_selector(node.operand) and not node.operand.index.is_every
+
+
+def is_plural(node: Any) -> bool:
+    """Whether a path has `[*]`, so that its value is a list."""
+    return any(ends_with_selector(step) and step.index.is_every for step in split_path(node)[1])
+
+
+def is_selection(node: Any) -> bool:
+    """Whether a path has selectors and no `[*]`. It is one value, or all matches where a list is wanted."""
+    return bool(split_path(node)[1]) and not is_plural(node)
+
+
+def all_matches(node: Any, choice: PathChoice | None = None) -> Index:
+    """The path as the list of its matches. With `EVERY`, a match that is a list gives its items."""
+    selector = Selector(start=node.end, end=node.end, choice=choice, is_every=True)
+    return Index(start=node.start, end=node.end, operand=node, index=selector, type="list", rules=node.rules)
+
+
+# -- called by generated code
+
+
+def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> list[Any]:
+    """The values that the steps lead to. A step is a name, an index or a `PathChoice`. Items that lack a name are left
+    out. Raises KeyAbsent when all lack it, unless it names a list and no similar name is there."""
+    rules, values = TREE_RULES[getattr(scope, "format", "")], [unwrap_optional(start)]
+    for at, step in enumerate(steps):
+        if isinstance(step, PathChoice):
+            items = list(_items(values, numbered=rules.numbered))
+            meter.charge(len(items))
+            values = items if step.is_every else _chosen(scope, items, step, numbered=rules.numbered)
+        elif type(step) is str:
+            is_list = at + 1 < len(steps) and isinstance(steps[at + 1], PathChoice)
+            values = _fields(scope, values, step, is_list=is_list)
+            meter.charge(len(values))
+        else:
+            lists = [value if type(value) is list else [value] for value in values]
+            values = [items[index] for items in lists if 0 <= (index := list_index(step)) < len(items)]
+    repeats = steps and type(steps[-1]) is str and (rules.xml or rules.numbered)
+    return list(_items(values, numbered=False)) if repeats else values
+
+
+def _items(values: Sequence[Any], *, numbered: bool) -> Iterator[Any]:
+    """The items of each value. A single value is a list of one."""
+    for value in values:
+        if isinstance(value, (list, tuple)):
+            yield from value
+        elif value is not None and not (numbered and value == ""):
+            yield value
+
+
+def _chosen(scope: Any, items: Sequence[Any], choice: PathChoice, *, numbered: bool) -> list[Any]:
+    mark = getattr(scope, "decimal_mark", "")
+    return [item for item in items if choice.matches_key(item, mark, numbered=numbered)]
+
+
+def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> list[Any]:
+    owners = [position_owner(scope, value) for value in values] if is_position(name) else values
+    owners = [{TEXT_KEY: one} if is_bare_element(one, name) else one for one in _items(owners, numbered=False)]
+    if any(type(owner) is bytes for owner in owners):
+        raise TypeMismatch("[]", b"")
+    maps = [owner for owner in owners if isinstance(owner, Mapping)]
+    found = [owner[name] for owner in maps if name in owner]
+    if values and not found and (not is_list or (maps and find_similar_name(name, maps[0], ""))):
+        raise KeyAbsent(maps[0] if maps else {}, name)
+    return found
+
+
+def choice_of_value(scope: Any, choice: PathChoice, value: Any) -> PathChoice:
+    """The choice of a selector whose value is computed."""
+    return replace(choice, value=key_of(unwrap_optional(value), getattr(scope, "decimal_mark", "")))
+
+
+def require_match(matches: list[Any]) -> list[Any]:
+    """Returns the matches. Raises KeyAbsent when there is none."""
+    if not matches:
+        raise KeyAbsent({}, "")
+    return matches
+
+
+def only_match(matches: list[Any], place: str) -> Any:
+    """The one match of a selector. Raises KeyAbsent for none, and ExpressionError for several."""
+    if len(matches) > 1:
+        hint = f"write {place}[0] for the first, or {place}[*] for all"
+        message = f"{place} has {len(matches)} matches, where one value is wanted; {hint}"
+        raise ExpressionError(message, code="M440", place=place)
+    return require_match(matches)[0]
+
+
+FUNCTIONS: Final = (follow_path, choice_of_value, require_match, only_match)
+"""Generated code calls these functions by name."""

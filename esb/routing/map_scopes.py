@@ -1,0 +1,160 @@
+"""The scopes within a map or a template: one for each item or group of an `each`, and one for each named value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from esb.errors import ExpressionError, MissingField
+from esb.expressions import Program
+from esb.expressions.error_mapping import LazyMissingField
+from esb.expressions.invariants import Failure, memo_of
+from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
+from esb.expressions.repetitions import ListUse, as_list, refuse_member
+from esb.expressions.selectors import split_path
+from esb.expressions.syntax_tree import Constant, Index, Name, Select
+from esb.expressions.tree_access import unwrap_optional
+from esb.message.absent_list import find_similar_name
+from esb.message.item_scope import ONE_ITEM, ItemScope, full_names
+from esb.message.tree_rules import TREE_RULES
+from esb.message.value_rules import key_of
+
+Scope = Mapping[str, Any]
+
+
+class NamedScope(dict[str, Any]):
+    """One named value, and all variables of the outer scope. The value is computed when it is first read, and its error
+    is raised wherever it is read. `names` is the path that it comes from."""
+
+    __slots__ = ("_base", "_compute", "_failure", "_name", "_outer", "memo", "origins")
+
+    def __init__(self, outer: Scope, name: str, compute: Callable[[Scope], Any], names: Names) -> None:
+        self._outer = outer
+        self._base: Scope = outer._base if isinstance(outer, NamedScope) else outer
+        self._name = name
+        self._compute = compute
+        self._failure: Failure | None = None
+        self.memo = memo_of(outer)
+        self.origins: Mapping[str, Names] = {**getattr(outer, "origins", {}), name: full_names(outer, names)}
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._base, name)
+
+    def __missing__(self, name: str) -> Any:
+        value = self[name] = self._own_value() if name == self._name else self._outer[name]
+        return value
+
+    def _own_value(self) -> Any:
+        if self._failure is None:
+            try:
+                return self._compute(self._outer)
+            except ExpressionError as error:
+                self._failure = Failure(error)
+        return self._failure.raise_again()
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self[name] if name in self else self._outer.get(name, default)
+
+
+def value_origin(tree: Any) -> Names:
+    """The path that a named value comes from; for a computed list, the path of the list that has its items."""
+    if (names := origin(tree, {})) and not split_path(tree)[1]:
+        return names
+    items = item_origin(tree, {})
+    return items[:-1] if items[-1:] == (ONE_ITEM,) else ()
+
+
+def item_scopes(
+    program: Program, scope: Scope, users: Sequence[Program | None], by: Sequence[Program] = ()
+) -> list[ItemScope]:
+    """A scope for each item of the list of an `each`, or for each group with the keys `by`. `users` are the expressions
+    over the items. Raises ExpressionError, also for a key that no item has."""
+    names, memo = full_names(scope, item_origin(program.tree, {})), memo_of(scope)
+    outer_names = getattr(scope, "item_names", None)
+    outer = scope.get("body") if outer_names is None else scope["item"]
+    origins = {**getattr(scope, "origins", {}), "outer": ("body",) if outer_names is None else outer_names}
+    scopes = [ItemScope(scope, item, names) for item in _items(program, scope, [*users, *by])]
+    for index, inner in enumerate(scopes):
+        inner["index"], inner["outer"], inner.memo, inner.origins = index, outer, memo, origins
+    return _grouped(scopes, by, {**origins, "group": names[:-1]}) if by else scopes
+
+
+def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mapping[str, Names]) -> list[ItemScope]:
+    """The scope of the first item of each group."""
+    groups: dict[tuple[str, ...], list[ItemScope]] = {}
+    for scope, *keys in zip(scopes, *(_keys(program.for_items(), scopes) for program in by), strict=True):
+        groups.setdefault(tuple(keys), []).append(scope)
+    for index, members in enumerate(groups.values()):
+        first = members[0]
+        first["index"], first["group"], first.origins = index, [member["item"] for member in members], origins
+    return [members[0] for members in groups.values()]
+
+
+def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
+    """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
+    misspelt, and would make one group of them."""
+    keys, missing = list[str](), 0
+    for scope in scopes:
+        try:
+            keys.append(key_of(unwrap_optional(program.evaluate(scope)), getattr(scope, "decimal_mark", "")))
+        except MissingField:
+            missing += 1
+            if missing == len(scopes):
+                raise
+            keys.append("")
+    return keys
+
+
+def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> list[Any]:
+    value = _evaluate_list(program, scope)
+    if type(value) is not list:
+        value = as_list(scope, value, each_use(program, users, {}))
+    if value is None:
+        return []
+    if not isinstance(value, list):
+        path = program.text.removeprefix("body.")
+        paths = "..." if path == program.text or "(" in path else f'"{path}"'
+        text = f"each needs a list; declare it with arrays = [{paths}] at the read"
+        raise ExpressionError(text, text=program.text)
+    return value
+
+
+def each_use(program: Program, users: Sequence[Program | None], known: Mapping[str, Names]) -> ListUse:
+    """Describes the value of `each`, with the fields that its map reads of an item."""
+    trees = [one.tree for one in users if one is not None]
+    return list_use(program.tree, known, kind="list", fields=fields_of_variable(trees, "item"))
+
+
+def program_in(program: Program, scope: Scope) -> Program:
+    """The program for a scope. Within an `each`, its parts that do not use the item are computed once."""
+    return program.for_items() if hasattr(scope, "item_names") else program
+
+
+def _evaluate_list(program: Program, scope: Scope) -> Any:
+    """The value of `each`. None when the last name of its path is absent, and no similar name stands beside it."""
+    try:
+        return program_in(program, scope).evaluate(scope)
+    except LazyMissingField as error:
+        names = _owner_of_absent_list(program.tree, error, scope)
+        if names is None:
+            raise
+        rules = TREE_RULES[getattr(scope, "format", "")]
+        if error.field == rules.messages and rules.is_one_message(error.owner):
+            return [error.owner]
+        if similar := find_similar_name(str(error.field), error.owner, names[-1] if names else ""):
+            text = f'{error.place} is missing; did you mean "{similar:.80}"?'
+            raise MissingField(text, text=error.text, offset=error.offset, place=error.place) from None
+        if names == ("body",):
+            refuse_member(rules, error.owner, str(error.field), error.place)
+        return None
+
+
+def _owner_of_absent_list(tree: Any, error: LazyMissingField, scope: Scope) -> Names | None:
+    """The path of the value that lacks the list; None when something else is missing."""
+    head = split_path(tree)[0]
+    node = head if error.offset < head.end else tree
+    if isinstance(node, Name):
+        names = tuple(name for name in full_names(scope, origin(node, {})) if name != ONE_ITEM)
+        return names[:-1] if node.named and names[-1:] == (error.field,) else None
+    is_path = isinstance(node, Select) or (isinstance(node, Index) and isinstance(node.index, Constant))
+    return full_names(scope, origin(node.operand, {})) if is_path and error.offset >= node.operand.end else None

@@ -1,0 +1,20 @@
+"""Compiles maps from their tables, without a configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from esb.config.sections.maps import read_map
+from esb.config.toml.diagnostics import Diagnostics, SourceMap
+from esb.expressions import Environment
+from esb.routing.map_compiler import MapCompiler
+from esb.routing.mapping import CompiledMap
+
+
+def compiled(environment: Environment, **maps: Mapping[str, Any]) -> CompiledMap:
+    """The first of these maps."""
+    diagnostics = Diagnostics(SourceMap())
+    specs = {name: read_map(name, fields, diagnostics, environment.format) for name, fields in maps.items()}
+    assert not diagnostics.errors
+    return MapCompiler(specs, environment).compile(next(iter(maps)))
