@@ -7,9 +7,11 @@ import pytest
 from esb_plugins.formats.xml.codec import XmlCodec
 from esb_plugins.formats.xml.options import Options
 from lxml import etree
+from support.open_codecs import json_codec
 from support.written_bodies import written
 
 from esb import ConfigFormat, EncodeError
+from esb.cli.eval_convert import convert_document
 
 XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema"'
 XSI = 'xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"'
@@ -116,3 +118,9 @@ async def test_the_loss_of_the_order_of_siblings_is_named(
     body = "<R><P>" + "".join(f"<{name}/>" for name in names) + "</P></R>"
     assert await written(body, f'{{ read = "xml"{read} }}, {then}')
     assert ('write mode = "jsonml" to keep it' in caplog.text) is warns
+
+
+def test_convert_names_the_loss_of_the_order_of_siblings(capsys: pytest.CaptureFixture[str]) -> None:
+
+    convert_document(b"<R><h/><l/><h/></R>", codec(), json_codec())
+    assert '"h" stands between other elements' in capsys.readouterr().err
