@@ -57,7 +57,7 @@ def _order_of(contract: str, context: Context) -> ElementOrder:
     try:
         order: ElementOrder | None = context.contract(contract).order
     except OptionError as error:
-        problem = error.errors[0]
+        problem = error.problems[0]
         raise OptionError("order", problem.message, problem.hint, code=problem.code) from error
     if order is None:
         hint = "name a contract whose file ends with .xsd"

@@ -50,11 +50,13 @@ def declare_value_prefixes(root: str, known: Mapping[str, str], original: Callab
 
 def _may_lack_prefix(root: str, known: Mapping[str, str]) -> bool:
     """A quick search in the text, which spares most documents the parser."""
+    declared = {"", "xml", *_DECLARED.findall(_start_tag(root)[0])}
+    has_names = XSI in root or "faultcode" in root or _ENVELOPE_1_2 in root
+    if not has_names and not any(f"{prefix}:" in root for prefix in known.keys() - declared):
+        return False
     ends = (found.start() for found in _NAME_END.finditer(root))
     used = {found[1] for end in ends if (found := _PREFIX_END.search(root, max(end - _MAX_PREFIX_CHARS, 0), end))}
-    if not used or not (used := used.difference(_DECLARED.findall(_start_tag(root)[0]), ["xml"])):
-        return False
-    return not used.isdisjoint(known) or any(mark in root for mark in (XSI, "faultcode", _ENVELOPE_1_2))
+    return any(has_names or prefix in known for prefix in used - declared)
 
 
 def _start_tag(root: str) -> re.Match[str]:

@@ -12,6 +12,7 @@ from support.written_bodies import written
 
 from esb import ConfigFormat, EncodeError
 from esb.cli.eval_convert import convert_document
+from esb.errors import ConfigError
 
 XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema"'
 XSI = 'xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"'
@@ -42,6 +43,13 @@ async def test_elements_get_the_order_of_the_schema(body: str, steps: str, more:
 
 async def test_accepts_does_not_sort_the_unchanged_document_of_a_sender() -> None:
     assert not await written("<Pump><C/><A/></Pump>", '{ read = "xml" }', 'accepts = "pump@1"', files=FILES)
+
+
+@pytest.mark.parametrize(("name", "code"), [("pump@2", "E232"), ("list@1", "E410")])
+async def test_order_must_name_an_xml_schema(name: str, code: str) -> None:
+    steps = f'{{ read = "xml" }}, {{ write = "xml", order = "{name}" }}'
+    with pytest.raises(ConfigError, match=code):
+        await written(PUMP, steps, files={**FILES, "contracts/list@1.json": "{}"})
 
 
 def codec(**options: object) -> XmlCodec:
