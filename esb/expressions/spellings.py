@@ -30,7 +30,7 @@ def read_number(scope: Any, text: str) -> int | Decimal:
 
 def number_in(scope: Any, text: str) -> int | Decimal | None:
     """The number of a text; None for any other text, and when its decimal mark is unclear."""
-    if _MAY_BE_NUMBER.fullmatch(text) is None:
+    if _MAY_BE_NUMBER.fullmatch(text) is None or text.count("-") > 1 + ("e-" in text.lower()):
         return None
     try:
         return read_number(scope, text)

@@ -144,6 +144,11 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
             yield _finding(node, "W451", message, 'formatDate(t, "%Y-%m-%dT%H:%M:%SZ") gives UTC in both formats')
 
 
+def days_among_results(tree: Any) -> Iterator[Any]:
+    """The parts that give the result of an expression as a text in format 1, and as a day in format 2."""
+    return (node for node in _results(tree) if not isinstance(node, Constant) and _is_day_text(node))
+
+
 def with_day_texts(operator: str, operands: tuple[Any, ...]) -> tuple[Any, ...]:
     """The operands of an operator. A text that is known to be a day loses its type where it is calculated with."""
     has_duration = any(part.type == "duration" for part in operands)

@@ -3,6 +3,7 @@ agree, and else calls the function that its `Rule` has chosen."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
@@ -21,6 +22,8 @@ from esb.message.element_text import operand_text
 from esb.message.value_rules import has_no_value
 
 COMPARISONS: Final = frozenset(("==", "!=", "in", *operators.ORDER_FUNCTIONS))
+_FIXED_WIDTH: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]+")
+"""Two such texts of one length have the same order by their letters and by their values."""
 _OTHER_PLUS: Final[Mapping[str, arithmetic.Calculation]] = {
     "texts": arithmetic.join_texts,
     "unknown": arithmetic.add_fields,
@@ -228,6 +231,12 @@ def _order(compiler: Compiler, node: Call) -> str:
 
     new = comparisons.ordering(operator, as_texts=_are_texts(left, right))
     general = f"{operands.function('order', old, new)}({compiler.scope}, {one}, {other}, None)"
+    if {left.type, right.type} <= {"dyn", "string"}:
+        is_fixed = compiler.constant(_FIXED_WIDTH.fullmatch)
+        are_fixed = f"type({one}) is type({other}) is str and len({one}) == len({other})"
+        general = (
+            f"{one} {operator} {other} if {are_fixed} and {is_fixed}({one}) and {is_fixed}({other}) else {general}"
+        )
     tests, quick = [], []
     for side, name in ((left, one), (right, other)):
         if is_double_literal(side) and type(side.value) is float:

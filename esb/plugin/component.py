@@ -48,7 +48,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {"source": frozenset({"limi
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "null cells",
+    "null cells", "own days",
     "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
     "guarded",
 ]  # fmt: skip
@@ -75,6 +75,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "rows": "codecs: the tree that it reads has only the field `rows`",
     "lists": "codecs: the tree that it reads may be a list without items",
     "elements": "codecs: a tree has one root, and may have attributes",
+    "own days": "codecs: it may write a day otherwise than the text of that day",
     "null cells": "codecs: an empty cell is read as null",
     "inferred columns": "codecs: the header that it writes is taken from the first item",
     "own names": "codecs: the names in its tree are not those of a contract",

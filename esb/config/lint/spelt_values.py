@@ -11,14 +11,16 @@ from esb.config.lint.body_state import BodyState
 from esb.config.lint.edited_paths import Advice
 from esb.config.lint.fields_read import path_of
 from esb.config.lint.variables import route_readings
-from esb.config.model import Config, Place
+from esb.config.model import Config, Place, RouteSpec
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions import Program
 from esb.expressions.operator_types import NUMERIC, is_cel_arithmetic, is_text_cast, meaning_of_plus, source_text
 from esb.expressions.operators import ORDER_FUNCTIONS
 from esb.expressions.spellings import number_in
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
+from esb.expressions.time_checks import days_among_results
 from esb.message.tree_rules import TreeRules
 
 Bodies = Mapping[tuple[str, Place], BodyState]
@@ -32,17 +34,33 @@ def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: Ex
     """Checks all expressions of the configuration."""
     bodies: dict[Place, list[BodyState]] = defaultdict(list)
     of_step = BodyState("unknown")
+    gets_own_days: set[Place] = set()
+    with_own_days = {name for name, route in config.routes.items() if _writes_own_days(route, config)}
     for route, reading in route_readings(config):
+        if route.name in with_own_days and (reading.place[0] == "map" or "set" in reading.place):
+            gets_own_days.add(reading.place)
         if not isinstance(reading.subject, str):
             of_step = seen.get((route.name, reading.place), BodyState("unknown"))
         elif (body := seen.get((route.name, reading.place))) is not None or reading.place[0] == "map":
             bodies[reading.place].append(body or of_step)
     for place, begin, program in expressions.checked:
-        for code, message, hint, offset in doubts_about(program, config, bodies.get(place, ())):
+        found = [*doubts_about(program, config, bodies.get(place, ()))]
+        found += map(_day_in_format_2, days_among_results(program.tree) if place in gets_own_days else ())
+        for code, message, hint, offset in found:
             severity = "error" if code.startswith("E") else "warning"
             diagnostics.add(
                 place, code, message_prefix(place) + message, hint, offset=begin + (offset or 0), severity=severity
             )
+
+
+def _writes_own_days(route: RouteSpec, config: Config) -> bool:
+    steps = steps_before_delivery(route, config.targets) if config.format == 1 else ()
+    return any(step.effect.body == "written" and "own days" in step.codec_traits for step in steps)
+
+
+def _day_in_format_2(node: Any) -> Advice:
+    message = "this day is written as the text 2026-12-24; in format 2 the writer spells it as its format does"
+    return Advice("W451", message, "formatDate(day, FORMAT) gives the same text in both formats", node.start)
 
 
 def doubts_about(program: Program, config: Config, bodies: Sequence[BodyState] = ()) -> Iterator[Advice]:

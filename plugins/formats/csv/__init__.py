@@ -289,6 +289,8 @@ def _traits(options: Options) -> Iterable[Trait]:
     yield from ("rows", "delimited")
     if not options.types:
         yield "texts"
+    if options.dates is not None:
+        yield "own days"
     if options.header is True and not options.columns:
         yield "inferred columns"
 

@@ -168,7 +168,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=lambda options: Reach(reads=[options.layout]),
-            traits=lambda options: ["rows"],
+            traits=lambda options: ["rows", "own days"],
             reading=frozenset({"max_size", "short"}),
             writing=frozenset({"newline"}),
             open=open_codec,

@@ -65,7 +65,7 @@ def _sample_body() -> bytes:
 
 
 def _traits(options: Options) -> Iterable[Trait]:
-    yield "null cells"
+    yield from ("null cells", "own days")
     yield from ("rows", "packed")
     if not options.columns:
         yield "inferred columns"

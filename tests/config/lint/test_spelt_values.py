@@ -96,3 +96,11 @@ def test_in_format_2_a_case_for_another_spelling_of_a_number_is_never_reached():
     conditions = 'body.M.V == "1.1"', 'body.M.V == "1.10"'
     assert (case_codes(1, *conditions), case_codes(2, *conditions)) == ([], ["W320"])
     assert case_codes(2, *(f"string({text[:8]}){text[8:]}" for text in conditions)) == []
+
+
+@pytest.mark.parametrize(("writer", "is_named"), [("hl7", True), ("xlsx", True), ("json", False)])
+def test_format_1_names_a_day_that_format_2_writes_in_the_way_of_the_format(writer, is_named):
+    do = f"""[{{ read = "hl7" }}, {{ set = {{ "body.PID.7" = 'today' }} }}, {{ write = "{writer}" }}]"""
+    route = f'[route.a]\nfrom = {{ memory = "in" }}\ndo = {do}\nto = ["erp"]\n'
+    assert any("W451" in line for line in lint_messages(BEGIN + route)) == is_named
+    assert not any("W451" in line for line in lint_messages(BEGIN.replace("esb = 1", "esb = 2") + route))
