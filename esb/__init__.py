@@ -134,6 +134,7 @@ from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMe
 from esb.plugin.miss_log import MissLog
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.option_types import (
+    ChoiceTemplate,
     DateFormat,
     Duration,
     Encoding,
@@ -173,6 +174,7 @@ __all__ = [
     "Caller",
     "CaselessHeaders",
     "CellType",
+    "ChoiceTemplate",
     "ClientPool",
     "Clock",
     "Closing",

@@ -92,7 +92,7 @@ class KeyTemplate:
             return FilledKey(self._template.constant, None, self.is_by_value)
         values = self._values(scope, required)
         written, key = self._spell(values, scope)
-        if required:
+        if required and not (key and self._is_single):
             self._require_values(values)
         if self.is_by_value:
             return FilledKey(key, None if written == key else written, True)
@@ -111,6 +111,17 @@ class KeyTemplate:
         if not self.is_by_value:
             return list(map(key_text, items))
         return [key for item in items if (key := key_of(item, mark_of_scope(scope)))] or None
+
+    def fill_for_hash(self, scope: Mapping[str, Any]) -> str:
+        """The key of a single placeholder whose hash makes a choice. Each other text can change that choice."""
+        if self.is_by_value:
+            return self.fill(scope, required=False).text
+        [program] = self._programs
+        value = program.evaluate(scope)
+        written = placeholder_text(value, None, program.text, program.offset)
+        if type(value) is not bytes and written != key_of(value, mark_of_scope(scope)):
+            self._format.note("keys of messages", self.text)
+        return written
 
     def fill_for_table(self, scope: Mapping[str, Any]) -> Sequence[Any]:
         """The value of a single placeholder. Else the text as it is written, and in format 2 also its key."""
@@ -131,8 +142,8 @@ class KeyTemplate:
         """The text of format 1, and that of format 2."""
         if self._is_single:
             value = values[0]
-            if type(value) is str and value.isalnum() and "e" not in value and "E" not in value:
-                return value, value
+            if type(value) is int or (type(value) is str and value.isdigit()):
+                return (text := str(value)), text
             return "" if value is None else key_text(value), key_of(value, mark_of_scope(scope))
         written, keys, given = [], [], iter(values)
         for segment in self._template.segments:

@@ -66,7 +66,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     # -- keys and tables
     "keys of messages": Difference(
         "Keys and tables",
-        '`once`, `order_by`, `partition_by`, `gather`, `resequence` or `keys` of 100, 100.0 and `" 100"`',
+        '`once`, `order_by`, `partition_by`, `gather`, `resequence`, `keys` or `by` of 100, 100.0 and `" 100"`',
         "three keys",
         "one key",
     ),

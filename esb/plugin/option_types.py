@@ -234,6 +234,13 @@ class TopicTemplate(Template):
     __slots__ = ()
 
 
+class ChoiceTemplate(Template):
+    """A template that chooses among targets: in format 2 its values are written as keys, so 100.0 is 100."""
+
+    __slots__ = ()
+
+
+AS_KEY: Final = "key"
 QUOTING: Final[dict[type[Template], str | None]] = {
     Template: None,
     UrlTemplate: "url",
@@ -241,6 +248,7 @@ QUOTING: Final[dict[type[Template], str | None]] = {
     HtmlTemplate: "html",
     NameTemplate: "file",
     TopicTemplate: "topic",
+    ChoiceTemplate: AS_KEY,
 }
 
 

@@ -36,7 +36,7 @@ from esb.plugin.interfaces import Block, Fold, Step
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
 from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import with_new_names
-from esb.plugin.option_types import QUOTING, Template
+from esb.plugin.option_types import AS_KEY, QUOTING, Template
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
 from esb.redaction import one_line
 from esb.routing.content_router import Router
@@ -84,6 +84,13 @@ class Placeholder(Struct, frozen=True):
     key: str
     program: Program
     quote: str | None
+    as_key: KeyTemplate | None = None
+
+    def fill(self, scope: Mapping[str, Any]) -> str:
+        """The text of the value. Raises MessageError."""
+        if self.as_key is None:
+            return self.program.text_value(scope, self.quote)
+        return self.as_key.fill_for_hash(scope)
 
 
 class CompiledTarget(Struct, frozen=True, kw_only=True):
@@ -592,7 +599,10 @@ def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeh
                 key = placeholder_key(segment.text, quote)
                 if key not in seen:
                     seen.add(key)
-                    yield Placeholder(key, segment, quote)
+                    alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
+                    yield Placeholder(
+                        key, segment, quote, KeyTemplate(alone, environment.format) if quote == AS_KEY else None
+                    )
 
 
 def placeholder_key(text: str, quote: str | None) -> str:
@@ -603,6 +613,8 @@ def placeholder_key(text: str, quote: str | None) -> str:
 
 def fill_template(template: TemplateProgram, quote: str | None, values: Mapping[str, str]) -> str:
     """Fills a template from planned values. Raises KeyError for a placeholder that was not planned."""
+    if quote == AS_KEY:  # earlier releases have planned these values without a quoting
+        values = {**{placeholder_key(name, quote): value for name, value in values.items()}, **values}
     return "".join(
         segment if isinstance(segment, str) else values[placeholder_key(segment.text, quote)]
         for segment in template.segments

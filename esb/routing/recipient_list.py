@@ -278,7 +278,7 @@ class RecipientList:
     ) -> tuple[Mapping[str, str], FilledKey | None]:
         scope = self._scope(message)
         try:
-            values = {item.key: item.program.text_value(scope, item.quote) for item in target.placeholders}
+            values = {item.key: item.fill(scope) for item in target.placeholders}
             key = None if target.order_by is None else target.order_by.fill(scope, required=False)
             return values, None if target.has_default_order and not (key and key.text) else key
         except MessageError as error:

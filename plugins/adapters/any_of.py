@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb import Component, Context, Delivery, OptionError, Percent, Template, hook
+from esb import ChoiceTemplate, Component, Context, Delivery, OptionError, Percent, hook
 
 _COMPARE_HINT = 'write by = "share:{body.id}", shares = { new = "5%" } beside it'
 SELECTION_MODES = ("order", "round-robin", "weight", "sticky:{CEL}", "share:{CEL}")
@@ -21,7 +21,7 @@ class AnyOfOptions(Struct, frozen=True, forbid_unknown_fields=True):
     delivery ids. `compare`: members with a share get copies, the others get all deliveries."""
 
     members: tuple[str, ...]
-    by: Template = Template("order")
+    by: ChoiceTemplate = ChoiceTemplate("order")
     weights: Mapping[str, int] = {}
     shares: Mapping[str, Percent] = {}
     share_ids: bool = False

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Sequence
 from typing import Any
 
 import pytest
 from msgspec import Struct
+from support.subject_bus import call, finish
+from support.waiting import until
 
-from esb.store.operator import message_queries
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.endpoints import ENDPOINTS
+from esb.expressions import Environment
+from esb.plugin.option_types import AS_KEY
+from esb.routing.compiled_route import fill_template
 from esb.testing.harness import Harness, open_harness
 
 HUNDREDS = ["100", "100.0", "1e2", '"100"', '" 100 "', '"100.00"', '{"@unit": "kg", "#text": "100"}']
@@ -162,6 +169,27 @@ async def test_a_repeat_with_another_value_is_still_a_conflict() -> None:
         assert len(bus.targets["out"].bodies) == 1
 
 
+MEMBERS = [f"m{number}" for number in range(8)]
+ANY_OF = User(
+    "member", None, to="any",
+    target="".join(f'[target.{name}]\nmemory = "{name}"\n' for name in MEMBERS)
+    + f'[target.any]\nany_of = {json.dumps(MEMBERS)}\nby = "sticky:{{body.k}}"',
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("spellings", [HUNDREDS, NO_VALUES])
+async def test_all_spellings_of_a_key_choose_the_same_member(spellings: list[str | None]) -> None:
+    async with open_harness(ANY_OF.config(), files=FILES) as bus:
+        await send_all(bus, spellings)
+        assert max(len(bus.targets[name].bodies) for name in MEMBERS) == len(spellings)
+
+
+def test_a_delivery_that_an_earlier_release_has_planned_still_chooses_its_member() -> None:
+    template = Environment().compile_template("sticky:{body.k}")
+    assert fill_template(template, AS_KEY, {"body.k": "100.0"}) == "sticky:100.0"
+    assert fill_template(template, AS_KEY, {"body.k": "100.0", "key:body.k": "100"}) == "sticky:100"
+
+
 # From format 1 to format 2, and back
 
 OLD_SPELLINGS = ["100.0", '" 200"', "3E+2", "true", "[4, 5.0]"]
@@ -218,14 +246,27 @@ async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
         assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2]
 
 
-@pytest.mark.parametrize("typed", ["100", "100.0", "k=1e2"])
-async def test_a_search_finds_the_business_keys_of_both_formats(typed: str) -> None:
+async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
+    [endpoint] = [item for item in ENDPOINTS if item.path == path]
+    response = await endpoint.handler(create_control_bus(bus.bus), request)
+    return [item["keys"]["k"] for item in response["found" if path == "/search" else "messages"]]
+
+
+@pytest.mark.parametrize("typed", ["100", "100.0", "1e2"])
+async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_of_both_formats(typed: str) -> None:
     async with open_harness(USERS["business key"].config(1), files=FILES) as bus:
         await send_all(bus, ["100.0", '"0100"'])
+        assert await found_at(bus, "/messages", key=typed) == (["100.0"] if typed == "100.0" else [])
         await bus.apply_config(USERS["business key"].config(2))
         await send_all(bus, ["100.0"])
-        rows = await bus.bus.store.query(message_queries.messages, key=typed, any_spelling=True)
-        assert [row.keys["k"] for row in rows] == ["100", "100.0"]
+        assert await found_at(bus, "/messages", key=f"k={typed}", actor="ada") == ["100", "100.0"]
+        assert await found_at(bus, "/search", q=typed) == ["100", "100.0"]
+        await call(bus, "hold", subject="k=100.00", name="case-1", reason="lawsuit")
+        assert (await call(bus, "erase", subject=f"k={typed}"))["counts"]["messages"] == 0
+        await call(bus, "release", name="case-1", reason="ended")
+        await finish(bus)
+        assert await found_at(bus, "/messages", key=typed) == []
+        assert await found_at(bus, "/messages", key="0100") == ["0100"]
 
 
 @pytest.mark.parametrize("name", ["once", "once of a part"])
@@ -236,3 +277,23 @@ async def test_format_1_keeps_two_spellings_apart_and_notes_only_the_second(name
         await send_all(bus, ['"1.10"'])
         assert list(bus.bus.services.format.noted) == [("keys of messages", "{body.k}")]
         assert len(bus.targets["out"].bodies) == 3
+
+
+async def test_a_waiting_sender_gets_the_reply_that_names_its_key_in_another_spelling() -> None:
+    text = f"""{HEAD.replace("FORMAT", "2")}
+[route.r]
+from = {{ http = "POST /r", reply = {{ from = "route:confirmed", timeout = "20s" }} }}
+do = [{{ read = "json" }}]
+keys = {{ k = "{{body.k}}" }}
+to = ["out"]
+[route.confirmed]
+from = {{ http = "POST /confirmed" }}
+do = [{{ read = "json" }}, {{ answers = "{{body.k}}" }}]
+"""
+    async with open_harness(text, files=FILES) as bus:
+        sender = asyncio.ensure_future(bus.send("r", body("100.0")))
+        await until(lambda: bus.targets["out"].bodies)
+        await bus.send("confirmed", body('" 1e2"'))
+        reply = (await sender).reply
+        assert reply is not None
+        assert json.loads(reply.body)["k"] == " 1e2"

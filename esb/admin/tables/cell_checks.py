@@ -93,7 +93,9 @@ class _RowCheck:
         else:
             yield from self._check_values(row)
         key = tuple([row[name] for name in self._key])
-        if self._is_unique and (first := self._seen.setdefault(key, number)) != number:
+        # A lookup finds each spelling in its own row, but the first case takes them all.
+        same = self._table.key_by_value(list(row.values())) if self._use.kind == "routing" else key
+        if self._is_unique and (first := self._seen.setdefault(same, number)) != number:
             yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
 
     def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:

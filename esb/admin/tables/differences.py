@@ -14,7 +14,7 @@ from esb.admin.tables.table import Cells, Row, Table, is_blank
 def align_rows(table: Table, old: Sequence[Row], new: Sequence[Cells], first_id: int) -> list[Row]:
     """Gives each new row the id of the old row with the same cells, or else the same key, or else an unused id."""
     ids: dict[int, int] = {}
-    identities: list[Callable[[Cells], tuple[str, ...]]] = [tuple, table.key_of]
+    identities: list[Callable[[Cells], tuple[str, ...]]] = [tuple, table.key_of, table.key_by_value]
     for identity in identities:
         taken, free = set(ids.values()), defaultdict[object, deque[int]](deque)
         for id, cells in old:

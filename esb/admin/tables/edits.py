@@ -85,16 +85,20 @@ class RowEditor:
 
     @cached_property
     def _by_key(self) -> dict[tuple[str, ...], int]:
-        return {self._table.key_of(cells): id for id, cells in reversed(self._cells.items())}
+        """The first row of each key. A row that is written so goes before one that has only the same value."""
+        keys = (self._table.key_by_value, self._table.key_of)
+        return {key_of(cells): id for key_of in keys for id, cells in reversed(self._cells.items())}
 
     def _put(self, cells: Mapping[str, str]) -> None:
-        table, key = self._table, self._table.key_of(self._fill(cells))
+        table, filled = self._table, self._fill(cells)
+        key, by_value = table.key_of(filled), table.key_by_value(filled)
         if missing := [table.columns[at] for at in table.key if table.columns[at] not in cells]:
             raise BadRequest(f"the row needs its key: {', '.join(missing)}")
-        if (id := self._by_key.get(key, _END)) in self._cells and table.key_of(self._cells[id]) == key:
+        id = self._by_key.get(key, self._by_key.get(by_value, _END))
+        if id in self._cells and table.key_by_value(self._cells[id]) == by_value:
             self._cells[id] = self._fill(cells, self._cells[id])
         else:
-            self._by_key[key] = self._insert(cells, None)
+            self._by_key[key] = self._by_key[by_value] = self._insert(cells, None)
 
     def _insert(self, cells: Mapping[str, str], before: int | None) -> int:
         id, self.next_id = self.next_id, self.next_id + 1

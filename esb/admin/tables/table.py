@@ -15,6 +15,8 @@ from esb.config.sections.case_file import COLUMNS
 from esb.config.sections.csv_file import CsvFile, FileForm
 from esb.config.sections.table_uses import TableUse
 from esb.config.stored_tables import version_of
+from esb.message.config_format import ConfigFormat
+from esb.message.value_rules import key_of
 from esb.runtime.row_uses import KEY_SEPARATOR
 
 Cells = list[str]
@@ -53,6 +55,7 @@ class Table:
         self.file = self.read(content)
         self.columns = list(self.file.columns)
         self.rows = number_rows(self.file)
+        self._has_keys_by_value = ConfigFormat(config.format).applies("keys of tables")
         self.key = [self.columns.index(name) for name in key_columns(uses[0])]
 
     @property
@@ -102,6 +105,11 @@ class Table:
 
     def key_of(self, cells: Cells) -> tuple[str, ...]:
         return tuple([cells[at].strip() for at in self.key])
+
+    def key_by_value(self, cells: Cells) -> tuple[str, ...]:
+        """The key that the other spellings of the row's key share in format 2: `100.0` is `100`."""
+        key = self.key_of(cells)
+        return tuple([key_of(cell, self.file.mark_of_keys) for cell in key]) if self._has_keys_by_value else key
 
     def label(self, cells: Cells) -> str:
         return ", ".join(self.key_of(cells))

@@ -35,6 +35,7 @@ _UNITS: Final = {
     units.Percent: "percent",
     units.Expression: "expression",
     units.Template: "text with `{CEL}`",
+    units.ChoiceTemplate: "text with `{CEL}`",
     units.UrlTemplate: "URL with `{CEL}`",
     units.HeaderTemplate: "header with `{CEL}`",
     units.HtmlTemplate: "HTML with `{CEL}`",

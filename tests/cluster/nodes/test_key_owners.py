@@ -97,6 +97,35 @@ async def test_messages_of_one_key_meet_whichever_node_accepted_them_r27(
         assert await two.balanced()
 
 
+async def test_groups_of_format_1_and_new_ones_complete_at_their_nodes_in_format_2_r27(
+    broker: Rabbit, tmp_path: Path, together: Together
+) -> None:
+    name, text = "respelled", GATHER.replace("esb = 2", "esb = 1")
+    async with AsyncExitStack() as stack:
+        one = await stack.enter_async_context(node(tmp_path, broker.url, text, name, "a"))
+        two = await stack.enter_async_context(node(tmp_path, broker.url, text, name, "b", doubles=one.targets))
+        await together(one, two)
+
+        async def send(orders: range, *spellings: str) -> None:
+            for order in orders:
+                for line, spelling in enumerate(spellings):
+                    await (one, two)[(line + order) % 2].send(f'{{"order": {order}{spelling}}}', "lines")
+
+        async def are_open() -> bool:
+            return (
+                len(await kept(one)) + len(await kept(two)) == 12 and not await one.unsettled() + await two.unsettled()
+            )
+
+        await send(range(12), ".0", ".0")
+        await until(are_open)
+        for item in (one, two):
+            await item.take(text.format(group=name).replace("esb = 1", "esb = 2"))
+        await send(range(12), ".0", ".0")
+        await send(range(12, 24), ".0", "", ".00", "e0")
+        await until(lambda: len(bodies(one)) >= 24)
+        assert sorted([item["order"] for item in group] for group in bodies(one)) == [[n] * 4 for n in range(24)]
+
+
 async def test_the_keys_of_a_node_wait_for_it_until_it_is_removed_r27(
     broker: Rabbit, tmp_path: Path, together: Together
 ) -> None:

@@ -175,7 +175,10 @@ FILES = {
 @pytest.mark.parametrize("format", ["1", "2"])
 def test_rows_that_differ_only_in_the_spelling_of_a_number_are_named(tmp_path: Path, format: str) -> None:
     problems = find_problems(write_config(tmp_path, TABLES.replace("2", format, 1), FILES), load_plugins())
-    assert sorted(item.place for item in problems if item.code == "W460") == ["cases.csv:3", "rules.csv:3"]
+    assert sorted(item.place for item in problems if item.code == "W460") == [
+        "lookups/cases.csv:3",
+        "lookups/rules.csv:3",
+    ]
 
 
 async def test_the_cells_of_a_lookup_are_read_by_its_decimal_mark() -> None:
