@@ -79,6 +79,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "Meter": operators.Meter,
     "ExpressionError": ExpressionError,
     "NoValue": NoValue,
+    "len": len,
     "ALWAYS_FILLED": frozenset((int, Decimal, bool)),
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
