@@ -68,12 +68,10 @@ _OF_FORMAT_2: Final = (
     none_if_absent,
     truth_of,
 )
+_CALLED_MODULES: Final = (access, operators, repetitions, selectors, invariants)
 _NAMESPACE: Final[Mapping[str, Any]] = {
     "__builtins__": {},
-    **{function.__name__: function for function in access.FUNCTIONS},
-    **{function.__name__: function for function in operators.FUNCTIONS},
-    **{function.__name__: function for function in repetitions.FUNCTIONS},
-    **{function.__name__: function for function in (*selectors.FUNCTIONS, *invariants.FUNCTIONS)},
+    **{function.__name__: function for module in _CALLED_MODULES for function in module.FUNCTIONS},
     **conversion_codegen.NAMESPACE,
     **{function.__name__: function for function in _OF_FORMAT_2},
     "Meter": operators.Meter,
@@ -202,6 +200,11 @@ class ExpressionCompiler:
         self.namespace[name] = value
         return name
 
+    def memo(self) -> str:
+        """Returns the name of the memo of values that are computed once."""
+        self._uses_memo = True
+        return "c"
+
     def meter(self) -> str:
         """Returns the name of the step meter."""
         self.uses_meter = True
@@ -278,7 +281,6 @@ class ExpressionCompiler:
         variables = self._invariants.pop(id(node), None)
         if variables is None or self._blocks > _MAX_BLOCKS:
             return compute()
-        self._uses_memo = True
         return invariants.compile_once(self, node, variables, compute)
 
     def _value(self, node: Any) -> str:

@@ -8,11 +8,12 @@ objects.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NoReturn
+from operator import is_
+from typing import Any, Final, NoReturn, Protocol
 
 from esb.errors import ExpressionError
+from esb.expressions import macro_codegen
 from esb.expressions.functions import Function
-from esb.expressions.macro_codegen import Compiler
 from esb.expressions.selectors import ends_with_selector
 from esb.expressions.syntax_tree import Call, ListLiteral, Macro, MapLiteral, Name, Selector, Ternary, children
 
@@ -27,6 +28,12 @@ _BINDINGS: Final = frozenset(("bind", "optMap", "optFlatMap"))
 """Macros that have a variable and are no loop."""
 _FOLDS: Final = frozenset(("reduce", "accumulate"))
 """Loops whose first argument does not see their variables."""
+
+
+class Compiler(macro_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that kept values use."""
+
+    def memo(self) -> str: ...
 
 
 class Failure:
@@ -62,6 +69,19 @@ def value_in(scope: Mapping[str, Any], name: str) -> Any:
         return object()
 
 
+def keep_result(compute: Callable[[Any], Any], variables: frozenset[str]) -> Callable[[Any], Any]:
+    """A function that keeps the result of `compute` in the memo of its scope, while these variables stay the same."""
+    key = object()
+
+    def kept(scope: Any) -> Any:
+        memo, values = memo_of(scope), [value_in(scope, name) for name in variables]
+        if key not in memo or not all(map(is_, memo[key][1], values)):
+            memo[key] = compute(scope), values
+        return memo[key][0]
+
+    return kept
+
+
 class InvariantParts:
     """The parts of a tree that are worth keeping. `variables` has the variables that each reads, by the id of its node.
     `changing` are the variables that differ between the evaluations of the whole tree."""
@@ -71,7 +91,8 @@ class InvariantParts:
         self._functions = functions
         self._reads: dict[int, frozenset[str]] = {}
         self._costly: set[int] = set()
-        self._measure(tree)
+        self.reads = self._measure(tree)
+        """The variables that the whole tree reads, apart from those of the message."""
         if self._costly:
             self._choose(tree, changing, frozenset(), is_collected=False)
 
@@ -131,15 +152,15 @@ def _is_loop(node: Any) -> bool:
 def compile_once(compiler: Compiler, node: Any, variables: frozenset[str], compute: Callable[[], str]) -> str:
     """Returns a name for the value that `compute` generates, which is taken from the memo if it is there."""
     names = [compiler.locals.get(name) or compiler.assign(f"value_in(s, {name!r})", None) for name in sorted(variables)]
-    key = compiler.constant(object())
-    entry = compiler.assign(f"c.get({key})", None)
+    memo, key = compiler.memo(), compiler.constant(object())
+    entry = compiler.assign(f"{memo}.get({key})", None)
     is_stale = "".join(f" or {entry}[{at}] is not {name}" for at, name in enumerate(names, 1))
     with compiler.indented(f"if {entry} is None{is_stale}:"):
         with compiler.guarded() as fails:
-            compiler.add_line(f"{entry} = c[{key}] = ({compute()}, {', '.join(names)})")
+            compiler.add_line(f"{entry} = {memo}[{key}] = ({compute()}, {', '.join(names)})")
         if fails:
             with compiler.indented("except Exception as e:"):
-                compiler.add_line(f"{entry} = c[{key}] = (Failure(map_error(e, s)), {', '.join(names)})")
+                compiler.add_line(f"{entry} = {memo}[{key}] = (Failure(map_error(e, s)), {', '.join(names)})")
     result = compiler.assign(f"{entry}[0]", None)
     compiler.add_line(f"if type({result}) is Failure: {result}.raise_again()", node)
     return result

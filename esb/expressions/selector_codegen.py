@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from esb.expressions import repetition_codegen as repeated
-from esb.expressions.macro_codegen import Compiler
+from esb.expressions.invariants import Compiler
 from esb.expressions.selectors import EVERY, ends_with_selector, is_plural, split_path
 from esb.expressions.syntax_tree import Select
 
@@ -47,4 +47,6 @@ def _step(compiler: Compiler, node: Any) -> str:
     if selector.choice is None:
         return ""
     choice = compiler.constant(selector.choice)
-    return choice if selector.value is None else f"choice_of_value(s, {choice}, {compiler.atom(selector.value)})"
+    if selector.value is None:
+        return choice
+    return f"ComputedChoice({choice}, {compiler.atom(selector.value)}, {compiler.memo()})"

@@ -4,9 +4,9 @@ follows their steps through a message."""
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
-
-from msgspec.structs import replace
+from functools import partial
+from operator import is_
+from typing import Any, Final, NamedTuple
 
 from esb.errors import ExpressionError
 from esb.expressions.operators import Meter, TypeMismatch
@@ -66,17 +66,44 @@ def all_matches(node: Any, choice: PathChoice | None = None) -> Index:
 # -- called by generated code
 
 
+class ComputedChoice(NamedTuple):
+    """A selector with its computed value. `memo` keeps the items of a list by their keys, since each item of another
+    list may search it."""
+
+    choice: PathChoice
+    value: Any
+    memo: dict[Any, Any]
+
+    def chosen(self, scope: Any, meter: Meter, values: Sequence[Any], *, numbered: bool) -> list[Any]:
+        """The matches among the items of these values."""
+        mark = getattr(scope, "decimal_mark", "")
+        wanted = key_of(unwrap_optional(self.value), mark)
+        keys_of = partial(self.choice.keys_of, decimal_mark=mark, numbered=numbered)
+        if self.choice.negated:
+            return [item for item in _charged_items(meter, values, numbered=numbered) if wanted not in keys_of(item)]
+        searched, index = self.memo.get(id(self.choice), ((), {}))
+        if len(searched) != len(values) or not all(map(is_, searched, values)):
+            index = {}
+            for item in _charged_items(meter, values, numbered=numbered):
+                for key in keys_of(item):
+                    index.setdefault(key, []).append(item)
+            self.memo[id(self.choice)] = values, index
+        found: list[Any] = meter.charge_size(index.get(wanted, []))
+        return found
+
+
 def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> list[Any]:
-    """The values that the steps lead to. A step is a name, an index or a `PathChoice`. Items that lack a name are left
+    """The values that the steps lead to. A step is a name, an index or a choice. Items that lack a name are left
     out. Raises KeyAbsent when all lack it, unless it names a list and no similar name is there."""
     rules, values = TREE_RULES[getattr(scope, "format", "")], [unwrap_optional(start)]
     for at, step in enumerate(steps):
         if isinstance(step, PathChoice):
-            items = list(_items(values, numbered=rules.numbered))
-            meter.charge(len(items))
+            items = _charged_items(meter, values, numbered=rules.numbered)
             values = items if step.is_every else _chosen(scope, items, step, numbered=rules.numbered)
+        elif isinstance(step, ComputedChoice):
+            values = step.chosen(scope, meter, values, numbered=rules.numbered)
         elif type(step) is str:
-            is_list = at + 1 < len(steps) and isinstance(steps[at + 1], PathChoice)
+            is_list = at + 1 < len(steps) and isinstance(steps[at + 1], (PathChoice, ComputedChoice))
             values = _fields(scope, values, step, is_list=is_list)
             meter.charge(len(values))
         else:
@@ -93,6 +120,12 @@ def _items(values: Sequence[Any], *, numbered: bool) -> Iterator[Any]:
             yield from value
         elif value is not None and not (numbered and value == ""):
             yield value
+
+
+def _charged_items(meter: Meter, values: Sequence[Any], *, numbered: bool) -> list[Any]:
+    items = list(_items(values, numbered=numbered))
+    meter.charge(len(items))
+    return items
 
 
 def _chosen(scope: Any, items: Sequence[Any], choice: PathChoice, *, numbered: bool) -> list[Any]:
@@ -112,11 +145,6 @@ def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> l
     return found
 
 
-def choice_of_value(scope: Any, choice: PathChoice, value: Any) -> PathChoice:
-    """The choice of a selector whose value is computed."""
-    return replace(choice, value=key_of(unwrap_optional(value), getattr(scope, "decimal_mark", "")))
-
-
 def require_match(matches: list[Any]) -> list[Any]:
     """Returns the matches. Raises KeyAbsent when there is none."""
     if not matches:
@@ -133,5 +161,5 @@ def only_match(matches: list[Any], place: str) -> Any:
     return require_match(matches)[0]
 
 
-FUNCTIONS: Final = (follow_path, choice_of_value, require_match, only_match)
+FUNCTIONS: Final = (follow_path, ComputedChoice, require_match, only_match)
 """Generated code calls these functions by name."""

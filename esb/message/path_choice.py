@@ -75,6 +75,10 @@ class PathChoice(Struct, frozen=True):
         wanted, values = key_of(self.value), _values(item, self.field, numbered)
         return self.negated != any(key_of(one, decimal_mark) == wanted or _is_equal(one, self.value) for one in values)
 
+    def keys_of(self, item: Any, decimal_mark: str = "", *, numbered: bool = False) -> set[str]:
+        """The keys of the values that are compared in an item."""
+        return {key_of(one, decimal_mark) for one in _values(item, self.field, numbered)}
+
 
 def _values(value: Any, names: tuple[str, ...], numbered: bool) -> Iterator[Any]:
     if type(value) is list:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -15,7 +15,7 @@ from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.fields_read import root_of
 from esb.expressions.functions import Function
-from esb.expressions.invariants import ITEM_VARIABLES
+from esb.expressions.invariants import ITEM_VARIABLES, InvariantParts, keep_result
 from esb.expressions.program import EvaluateFunction, build_function
 from esb.expressions.repetition_codegen import item_origin, known_origins
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
@@ -113,7 +113,6 @@ class CompiledMap:
         self.name = name
         self.programs = tuple(field.program for field in entries)
         self._entries = entries
-        self._named = [(field, field.origin) for field in entries if field.role == "let"]
         self._fields = fields = [field for field in entries if field.role != "let"]
         parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
         self._taken_whole = [
@@ -134,20 +133,40 @@ class CompiledMap:
         path."""
         found: set[str] = set()
         for field in reversed(self._entries):
-            above = frozenset() if field.program is None else field.program.fields
             if field.role == "let":
-                found = _rooted(found, {field.path[0]: frozenset() if field.inner else above})
-            found |= above
-            if field.inner is not None and self.name not in within:
-                inner = field.inner().reads(within | {self.name}).union(*(key.fields for key in field.by))
-                roots = {"item": above, "outer": {"item" if self._is_for_items else "body"}, "index": frozenset[str]()}
-                found |= _rooted(inner, {**roots, "group": above} if field.by else roots)
+                found = _rooted(
+                    found, {field.path[0]: () if field.inner or not field.program else field.program.fields}
+                )
+            found |= self._reads_of(field, within)
         return frozenset(found)
+
+    def _reads_of(self, field: Field, within: frozenset[str]) -> frozenset[str]:
+        above = frozenset[str]() if field.program is None else field.program.fields
+        if field.inner is None or self.name in within:
+            return above
+        inner = field.inner().reads(within | {self.name}).union(*(key.fields for key in field.by))
+        roots = {"item": above, "outer": {"item" if self._is_for_items else "body"}, "index": frozenset[str]()}
+        return above | _rooted(inner, {**roots, "group": above} if field.by else roots)
+
+    @cached_property
+    def _named(self) -> list[tuple[str, EvaluateFunction, tuple[str, ...]]]:
+        """The name of each named value, its function, and the path that it comes from."""
+        return [(let.path[0], self._function_of(let), let.origin) for let in self._entries if let.role == "let"]
+
+    def _function_of(self, let: Field) -> EvaluateFunction:
+        """A list that does not use the item is made once for all items."""
+        if let.inner is None or let.program is None or not self._is_for_items:
+            return let.evaluate_named
+        variables = InvariantParts(let.program.tree, self._functions, frozenset()).reads
+        variables = variables.union(map(root_of, self._reads_of(let, frozenset())))
+        return (
+            keep_result(let.evaluate_named, variables) if variables.isdisjoint(ITEM_VARIABLES) else let.evaluate_named
+        )
 
     def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
         """Whether its code can stand in that of the outer map: no map in it needs a scope of its own for each item."""
         roots = {root_of(path) for program in self.programs if program for path in program.fields}
-        if not depth or self._named or not roots.isdisjoint(("index", "outer")):
+        if not depth or len(self._fields) < len(self._entries) or not roots.isdisjoint(("index", "outer")):
             return False
         return all(not field.by and field.inner().can_inline(depth - 1) for field in self._fields if field.inner)
 
@@ -173,8 +192,8 @@ class CompiledMap:
         return tree
 
     def _with_named_values(self, scope: Mapping[str, Any]) -> Mapping[str, Any]:
-        for field, names in self._named:
-            scope = NamedScope(scope, field.path[0], field.evaluate_named, names)
+        for name, compute, names in self._named:
+            scope = NamedScope(scope, name, compute, names)
         return scope
 
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:

@@ -62,6 +62,7 @@ def value(text: str, body: Any = BODY, version: int = 2, **facts: str) -> Any:
         ("body.Order[id=100].Product[sku=body.wanted].qty", 2),
         ('body.Order[id=100].Product[sku=body["wanted"]].qty', 2),
         ('["A", "B"].map(s, body.Order[id=100].Product[sku=(s)].qty)', [1, 2]),
+        ("body.Order[id=100].Product[sku!=(body.wanted)].qty", 1),
         ('body.Party[@role=DP].Name.join("+")', "Bob+Cy"),
         ("body.Party[@role=DP].map(p, p.Name)", ["Bob", "Cy"]),
         ("body.Party[@role=BY].Tel.map(t, t)", ["1", "2"]),

@@ -118,3 +118,21 @@ def test_set_and_templates_compute_a_total_once(steps: str, tmp_path: Path, monk
     (sent,) = dry_bodies(tmp_path, route, json.dumps({"rows": [{"n": 1}] * 100}).encode())
     assert sent.count("99") >= 100
     assert 100 <= sum(charged) < 1000
+
+
+@pytest.mark.parametrize(("field", "sums"), [("item.n", [21] * 6), ("outer.n", [6, 12, 18, 24, 30, 36])])
+def test_a_named_list_is_made_once_unless_it_uses_the_item(field: str, sums: list[int]) -> None:
+    counted = Counted()
+    mapping = compiled(
+        counted.environment,
+        top={"rows": {"each": "body.rows", "map": "row"}},
+        row={"let all": {"each": "body.rows", "map": "one"}, "sum": "all[*].n.sum()"},
+        one={"n": f"seen({field})"},
+    )
+    assert ([row["sum"] for row in mapping.apply(SCOPE)["rows"]], len(counted.calls)) == (sums, 6)
+
+
+def test_a_selector_with_a_computed_value_reads_its_list_once() -> None:
+    rows = [{"n": number, "next": str((number + 1) % 500)} for number in range(500)]
+    program = Environment(budget=3000).compile("body.map(r, body[n=r.next].n)")
+    assert program.evaluate({"body": rows}) == [*range(1, 500), 0]

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from datetime import date, time
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec
 from esb.config.model import Place
@@ -125,5 +125,5 @@ class _MapReader:
         self._diagnostics.add(place, "E174", message_prefix(place) + message, hint)
 
 
-def _is_keys(by: Any) -> bool:
+def _is_keys(by: Any) -> TypeGuard[str | list[str]]:
     return isinstance(by, str) or (isinstance(by, list) and all(isinstance(key, str) for key in by))
