@@ -5,12 +5,12 @@ A path has no indexes, so the items of a list have the path of their list.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import reduce
 from typing import Any, Final, Literal, NamedTuple
 
-from esb.expressions.functions import STANDARD
+from esb.expressions.environment import SHIPPED_FUNCTIONS
 from esb.expressions.macros import FOLDS
 from esb.expressions.syntax_tree import (
     Call,
@@ -47,10 +47,10 @@ BODY: Final[Variables] = {"body": frozenset({Origin(())})}
 _MAX_ORIGINS: Final = 32
 """A value that may be more fields is not followed: each computed index doubles their number."""
 _GUARDS: Final = ("has", "default", "optional", "presence")
-_PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+"})
+_PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+", "zip"})
 """Functions whose result is made of their arguments as they are."""
-_PASS_FIRST: Final = frozenset({"flatten", "slice", "reverse", "first", "last"})
-_ONLY_COUNT: Final = frozenset({"size", "hasValue", "presence"})
+_PASS_FIRST: Final = frozenset({"flatten", "slice", "reverse", "first", "last", "take", "chunk"})
+_ONLY_COUNT: Final = frozenset({"size", "hasValue"})
 """Functions that use no field within their argument."""
 
 
@@ -87,6 +87,9 @@ class ReadCollector:
     def items(self, node: Any, variables: Variables) -> Value:
         """Follows an expression that gives the list of a loop, and returns its items."""
         value = self.follow(node, variables)
+        match node:
+            case Macro(name="default", operand=Index(index=Selector(choice=None))):
+                return value  # `has` of a path with a selector
         self._add("list", [origin.path for origin in value if not origin.within])
         return value
 
@@ -108,7 +111,10 @@ class ReadCollector:
     def _follow(self, node: Any, variables: Variables) -> Value:
         match node:
             case Name(name=name):
-                return variables.get(name, COMPUTED)
+                value = variables.get(name, COMPUTED)
+                is_asked_for = self._is_guarded and node.named
+                self._add("name", [origin.path for origin in value if is_asked_for and not origin.within])
+                return value
             case Select(field=name) | Index(index=Constant(value=str(name))):
                 with self._guarded(node.optional):
                     return self.field(self.follow(node.operand, variables), name)
@@ -170,27 +176,36 @@ class ReadCollector:
         return owner if node.index.type in ("int", "uint") else owner | _any_field(owner)
 
     def _call(self, node: Call, variables: Variables) -> Value:
-        function, arguments = STANDARD.get(node.name), node.arguments
-        match arguments:
+        match node.arguments:
             case (Macro(variables=(name,), arguments=(ListLiteral(items=(key, _)),)) as pairs, _):
-                if function is not None and function.has_key:
+                if (pairs.start, pairs.end) == (node.start, node.end):  # made of `sortBy(x, key)` and the like
                     items = self.items(pairs.operand, variables)
                     self.use(key, {**variables, name: items})
-                    return held_under(ANY_KEY, items) if function.result_type == "map" else items
+                    return held_under(ANY_KEY, items) if node.type == "map" else items
             case (subject, Constant(value=None | "") | ListLiteral(items=())) if node.name in ("==", "!="):
                 self.follow(subject, variables)
                 return COMPUTED
+            case (owner, *names) if node.name == "without":
+                return self._without(self.follow(owner, variables), names, variables)
+            case (first, *others) if node.name in _PASS_FIRST:
+                return self.follow(first, variables) | self._computed(others, variables)
         if node.name in _PASS_ALL or node.name in _ONLY_COUNT:
-            with self._guarded(node.name in _GUARDS):
-                value = self._any_of(arguments, variables)
+            value = self._any_of(node.arguments, variables)
             return value if node.name in _PASS_ALL else COMPUTED
-        if node.name in _PASS_FIRST and arguments:
-            return self.follow(arguments[0], variables) | self._computed(arguments[1:], variables)
+        function = SHIPPED_FUNCTIONS.get(node.name)
         for at, argument in enumerate(children(node)):
-            is_list = function is not None and function.wants_list(at, len(arguments))
-            is_path = isinstance(argument, (Select, Index))
+            is_list = function is not None and function.wants_list(at, len(node.arguments))
+            is_path = isinstance(argument, (Select, Index, Name))
             self.use_value((self.items if is_list and is_path else self.follow)(argument, variables))
         return COMPUTED
+
+    def _without(self, owner: Value, names: Sequence[Any], variables: Variables) -> Value:
+        """A name that is left out may be absent, or misspelt."""
+        for name in (one for given in names for one in (given.items if isinstance(given, ListLiteral) else [given])):
+            if isinstance(name, Constant) and type(name.value) is str:
+                with self._guarded(True):
+                    self.field(owner, name.value)
+        return owner | self._computed(names, variables)
 
     def _macro(self, node: Macro, variables: Variables) -> Value:
         if node.name in _GUARDS:

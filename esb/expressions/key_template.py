@@ -78,6 +78,7 @@ class KeyTemplate:
 
     def __init__(self, template: TemplateProgram, format: ConfigFormat) -> None:
         self.text: Final = template.text
+        self.segments: Final = template.segments
         self.is_by_value: Final = format.applies("keys of messages")
         self._template = template
         self._format = format

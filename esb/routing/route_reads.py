@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from esb.expressions import Program, TemplateProgram
 from esb.expressions.absent_fields import BodyUse
 from esb.expressions.body_reads import Read, ReadCollector
+from esb.expressions.key_template import KeyTemplate
 from esb.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, CompiledTarget, RecipientItem
 
 PointKey = int | str
@@ -69,7 +70,7 @@ class RouteReads:
         return bodies
 
     @property
-    def _part_keys(self) -> list[TemplateProgram | None]:
+    def _part_keys(self) -> list[KeyTemplate | None]:
         return [self._route.part_once, *self._route.part_keys.values()]
 
     def _send(self, recipients: Iterable[RecipientItem], bodies: Bodies) -> None:
@@ -89,10 +90,10 @@ class RouteReads:
         self._add(target.name, f"target {target.name}", reads, self._follow(target.steps, bodies))
 
 
-def _reads_of(texts: Iterable[Program | TemplateProgram | None]) -> tuple[Read, ...]:
+def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
     collector = ReadCollector()
-    for text in texts:
-        for program in text.segments if isinstance(text, TemplateProgram) else (text,):
-            if isinstance(program, Program):
+    for text in filter(None, texts):
+        for program in (text,) if isinstance(text, Program) else text.segments:
+            if not isinstance(program, str):
                 collector.use(program.tree)
     return collector.reads

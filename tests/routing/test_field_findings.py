@@ -57,6 +57,13 @@ async def explained(text: str, body: str = ORDER, **files: str) -> list[tuple[st
         "n = 'cel.bind(all, body.Order.Line, all.map(l, [l.Price, default(l.Discont, \"0\")]))'",
         "n = 'body.Order.Line.transformList(i, l, [l.Price, default(l.Discont, \"0\")])'",
         "n = 'cel.bind(g, body.Order.Line.groupBy(l, l.Price), g[\"50\"].map(l, has(l.Discont)))'",
+        """"let all" = 'body.Order.Line'\n""" + EACH % ("all", '[item.Price, default(item.Discont, "0")]'),
+        EACH % ("body.Order.Line", "item.Price") + """\n"let off" = 'item.Discont'\noff = 'default(off, "0")'""",
+        EACH.replace("map =", "by = 'item.Price', map =") % ("body.Order.Line", "group.map(l, has(l.Discont))"),
+        EACH % ("body.Order.Line", "[index, item.Price, has(outer.Order.Line[*].Discont)]"),
+        "n = 'default(body.Order.Line[Price=100].Discont, \"0\")'",
+        "n = 'default(body.Order.Line.maxBy(l, decimal(l.Price)).Discont, \"0\")'",
+        "n = 'body.Order.Line.take(2).map(l, [l.Price, optional(l.Discont)])'",
         "n = 'size(body.Order.Line) + size(body.Order.Line.filter(l, l.Price == \"\" && has(l.Discont)))'",
     ],
 )  # fmt: skip
@@ -64,6 +71,24 @@ async def test_explain_names_a_misspelt_and_an_unused_field_of_a_line(fields: st
     unused = ("never used", "body.Order.Site, body.Order.Line.Discount")
     assert await explained(config(fields)) == [("missing", MISSPELT), unused]
     assert await explained(config(fields.replace("Discont", "Discount"))) == [("never used", "body.Order.Site")]
+
+
+async def test_a_copy_uses_all_fields_and_a_misspelt_exception_is_named() -> None:
+    fields = """lines = { each = 'body.Order.Line', map = "line" }\n[map.line]\n"..." = 'item.without("Discont")'"""
+    assert await explained(config(fields)) == [("missing", MISSPELT), ("never used", "body.Order.Site")]
+
+
+async def test_explain_follows_a_map_whose_result_is_a_list() -> None:
+    steps = """{ map = "order", each = 'body.Order.Line' }, { write = "json" }"""
+    found = await explained(config("net = '[item.Price, optional(item.Discont)]'", steps))
+    assert found == [("missing", MISSPELT), ("never used", "body.Order.Site, body.Order.Line.Discount")]
+
+
+async def test_maps_that_use_each_other_are_followed_to_an_end() -> None:
+    loop = "{ each = 'item.Part', map = \"m%d\" }"
+    maps = "".join(f"\n[map.m{n}]\na = {loop % ((n + 1) % 30)}\nb = {loop % ((n + 1) % 30)}" for n in range(30))
+    found = await explained(config("l = { each = 'body.Order.Line', map = \"m0\" }" + maps))
+    assert found[0] == ("no items", "body.Order.Line.Part is missing, so a loop has no items")
 
 
 async def test_explain_follows_lists_within_lists() -> None:
@@ -108,12 +133,17 @@ async def test_explain_counts_the_fields_of_all_parts_of_a_split() -> None:
         ('{ enrich = "sites", with = "{body.Order.Site}", into = "local.site" }, ', '[lookup.sites]\ncsv = "sites.csv"\nkey = "site"'),
         ("""{ keep = 'body.Order.Site != "X"', reason = "no" }, """, ""),
         ('{ template = "text", text = "{body.Order.Site}", into = "local.site" }, ', ""),
+        ('{ decide = "speed", into = "local.speed" }, ', '[decision.speed]\ncsv = "speed.csv"\nwhen = { site = "body.Order.Site" }'),
+        ("", 'once = "{body.Order.Site}"'),
         ("", 'keys = { site = "{body.Order.Site}" }'),
     ],
 )  # fmt: skip
 async def test_a_field_that_another_part_of_the_route_reads_is_used(steps: str, more: str) -> None:
     text = config("lines = 'body.Order.Line'", steps + MAP, more)
-    assert await explained(text, **{"lookups/sites.csv": "site,name\nB,Berlin\n"}) == []
+    assert (
+        await explained(text, **{"lookups/sites.csv": "site,name\nB,Berlin\n", "lookups/speed.csv": "site,days\nB,1\n"})
+        == []
+    )
 
 
 async def test_a_field_that_a_target_reads_is_used_only_if_it_is_of_the_same_body() -> None:
@@ -132,7 +162,12 @@ async def test_two_spellings_that_are_both_read_and_numbered_names_are_no_typing
     ]
 
 
-WRONG_LISTS = [EACH % ("body.Order.Item", "item.Price"), "total = 'sum(body.Order.Item.map(l, decimal(l.Price)))'"]
+WRONG_LISTS = [
+    "total = 'sum(body.Order.Item[*].Price)'",
+    """"let all" = 'body.Order.Item'\n""" + EACH % ("all", "item.Price"),
+    EACH % ("body.Order.Item", "item.Price"),
+    "total = 'sum(body.Order.Item.map(l, decimal(l.Price)))'",
+]
 
 
 @pytest.mark.parametrize("fields", WRONG_LISTS)
@@ -162,7 +197,7 @@ EMPTY = "<Order><Site>B</Site><Buyer><Name>A</Name></Buyer></Order>"
 
 
 async def test_a_list_without_a_lookalike_is_reported_after_ten_messages(caplog) -> None:
-    lines = await logged(config(WRONG_LISTS[0]), [EMPTY] * 10, caplog)
+    lines = await logged(config(WRONG_LISTS[1]), [EMPTY] * 10, caplog)
     assert lines == ["map: body.Order.Item reached nothing in 10 of 10 messages"]
 
 

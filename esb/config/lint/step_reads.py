@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from typing import Final
 
 from esb.config.map_fields import Computed, Each, item_variables
 from esb.config.model import Config, StepSpec
@@ -16,7 +17,9 @@ from esb.message.tree_path import TreePath, chooses_items
 from esb.plugin.members import StepMembers
 from esb.plugin.option_types import Expression, Template
 
-PART_OPTIONS = ("once", "keys")
+_MAX_MAPS: Final = 500
+"""The uses of maps that are followed in one step. Maps that use each other have very many paths."""
+_PART_OPTIONS: Final = ("once", "keys")
 """The options of a split that read its parts."""
 
 
@@ -41,11 +44,12 @@ class StepReads(ReadCollector):
         super().__init__()
         self._config = config
         self._environment = environment
+        self._map_count = 0
 
     def add_step(self, step: StepSpec) -> None:
         for path, value in leaves(step.options):
             self.place = (*step.place, step.component.name if path[0] == step.component.main else path[0], *path[1:])
-            if isinstance(value, Template) and not (step.effect.body == "parts" and path[0] in PART_OPTIONS):
+            if isinstance(value, Template) and not (step.effect.body == "parts" and path[0] in _PART_OPTIONS):
                 with suppress(ExpressionProblems):
                     self.add_programs(self._environment.compile_template(value).segments)
             elif isinstance(value, Expression):
@@ -85,17 +89,18 @@ class StepReads(ReadCollector):
 
     def add_map(self, name: str, variables: Variables, types: Mapping[str, str], within: tuple[str, ...] = ()) -> None:
         """Adds the reads of a map. `types` are those of its named values. A map within itself uses its whole item."""
-        if name in within:
-            self.use_value(variables["item"])
-        spec = None if name in within else self._config.maps.get(name)
+        self._map_count += 1
+        if name in within or self._map_count > _MAX_MAPS:
+            self.use_value(variables.get("item", COMPUTED))
+            return
+        spec = self._config.maps.get(name)
         for entry in () if spec is None else spec.entries:
             value, found, kind = entry.value, COMPUTED, "dyn"
             if isinstance(value, Each):
                 self._add_each(value, variables, types, (*within, name))
             elif isinstance(value, Computed):
                 self.place = value.place
-                with self._guarded(entry.role == "let"):  # only its readers fail when it is missing
-                    found = self._follow_text(value.text, variables, types)
+                found = self._follow_text(value.text, variables, types)
                 with suppress(ExpressionProblems):
                     kind = self._environment.compile(value.text, types).named_type
             else:

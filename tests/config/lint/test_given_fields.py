@@ -54,6 +54,8 @@ def test_every_shipped_source_declares_the_fields_that_the_manual_lists(name: st
         f'[target.out]\nfile = "out"\nname = "{{source.kye}}"\n[route.r]\n{KAFKA}to = ["out"]\n',
         '[map.a]\nl = { each = "body.l", map = "b" }\n[map.b]\nk = "item.k + string(source.kye)"\n'
         + route(KAFKA, "true", '{ read = "json" }, { map = "a" }, { write = "json" }'),
+        '[map.a]\n"let n" = "1"\nk = "[n, source.kye]"\n'
+        + route(KAFKA, "true", '{ read = "json" }, { map = "a" }, { write = "json" }'),
         f'[route.first]\n{KAFKA}to = ["route:r"]\n' + route("from = { route = true }\n", "has(source.kye)"),
     ],
 )
