@@ -92,7 +92,7 @@ class RouteReads:
 
 def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
     collector = ReadCollector()
-    for text in filter(None, texts):
+    for text in (text for text in texts if text is not None):
         for program in (text,) if isinstance(text, Program) else text.segments:
             if not isinstance(program, str):
                 collector.use(program.tree)

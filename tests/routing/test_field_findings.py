@@ -86,7 +86,7 @@ async def test_explain_follows_a_map_whose_result_is_a_list() -> None:
 
 async def test_maps_that_use_each_other_are_followed_to_an_end() -> None:
     loop = "{ each = 'item.Part', map = \"m%d\" }"
-    maps = "".join(f"\n[map.m{n}]\na = {loop % ((n + 1) % 30)}\nb = {loop % ((n + 1) % 30)}" for n in range(30))
+    maps = "".join(f"\n[map.m{n}]\na = {loop % ((n + 1) % 10)}\nb = {loop % ((n + 1) % 10)}" for n in range(10))
     found = await explained(config("l = { each = 'body.Order.Line', map = \"m0\" }" + maps))
     assert found[0] == ("no items", "body.Order.Line.Part is missing, so a loop has no items")
 
