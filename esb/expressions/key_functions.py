@@ -22,6 +22,7 @@ from esb.message.value_rules import has_no_value, key_of
 
 _SINGLE_VALUES: Final = (str, int, float, Decimal, date, timedelta, type(None))
 _MIN_INDEXED_CODES: Final = 8
+_MAX_SCANNED_CODES: Final = 64
 _MAX_INDEXES: Final = 16
 
 
@@ -44,7 +45,10 @@ class KeyFunctions:
         error. A code of the map that is written like the value goes first."""
         if type(codes) is not dict and not isinstance(codes, Mapping):
             raise TypeMismatch("translate()", codes, argument=1)
-        found = codes.get(value, ABSENT) if type(value) is str else ABSENT
+        is_exact = type(value) is str or (type(value) is int and value > 1)  # Python takes 0 and 1 for false and true
+        found = codes.get(value, ABSENT) if is_exact else ABSENT
+        if found is ABSENT and other is not ABSENT and _lacks_word(codes, value):
+            return other
         if found is ABSENT:
             found = self._find_by_key(operand_text(value), codes, mark_of_scope(scope), other)
         if found is ABSENT:
@@ -55,12 +59,11 @@ class KeyFunctions:
     def _find_by_key(self, value: Any, codes: Mapping[Any, Any], mark: str, other: Any) -> Any:
         if not isinstance(value, _SINGLE_VALUES) or (value is None and not self._is_by_value):
             raise TypeMismatch("translate()", value)
-        key, written = key_of(value, mark), str(value).strip()
-        equal = self._index_of(codes).get(key, ())
+        if not (equal := self._index_of(codes).get(key_of(value, mark))):
+            return other
+        written = str(value).strip()
         exact = [code for code in equal if code == value and type(code) is type(value)]
         equal = exact or [code for code in equal if str(code).strip() == written] or equal
-        if not equal:
-            return other
         is_unclear = any(codes[code] != codes[equal[0]] for code in equal[1:])
         if not self._is_by_value and (is_unclear or is_other_text(value, equal[0])):
             if is_unclear or codes[equal[0]] != other:
@@ -93,6 +96,13 @@ class KeyFunctions:
         if len({key_of(name, mark) for name in groups}) < len(groups):
             self._format.note("keys of groupBy", "groupBy()")
         return groups
+
+
+def _lacks_word(codes: Mapping[Any, Any], value: Any) -> bool:
+    """Whether a small map certainly has no other spelling of a word. An index of it would take longer."""
+    if type(value) is not str or len(codes) > _MAX_SCANNED_CODES or not value.isalpha() or value in ("true", "false"):
+        return False
+    return value not in map(str.strip, map(str, codes))
 
 
 def is_other_text(value: Any, code: Any) -> bool:

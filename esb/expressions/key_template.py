@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec import Struct
 
 from esb.errors import MissingField
-from esb.expressions.escaping import placeholder_text
+from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.program import Program
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Call, ListLiteral, Macro
@@ -27,7 +29,7 @@ class RespelledKey(str):
     former: str
 
 
-class FilledKey(NamedTuple):
+class FilledKey(Struct, frozen=True, gc=False):
     """A key in the format of the configuration. `other` is its text in the other format, if that differs: the store may
     have it so from before a change of the format. `is_by_value` is true in format 2."""
 
@@ -92,9 +94,12 @@ class KeyTemplate:
         if self._template.constant is not None:
             return FilledKey(self._template.constant, None, self.is_by_value)
         values = self._values(scope, required)
-        written, key = self._spell(values, scope)
-        if required and not (key and self._is_single):
-            self._require_values(values)
+        if self._is_single and _is_own_key(values[0]):
+            written = key = str(values[0])
+        else:
+            written, key = self._spell(values, scope)
+            if required:
+                self._require_values(values)
         if self.is_by_value:
             return FilledKey(key, None if written == key else written, True)
         self._watch(written, key)
@@ -105,6 +110,8 @@ class KeyTemplate:
         if self._template.constant is not None:
             return self._template.constant
         values = self._values(scope, False)
+        if self._is_single and _is_own_key(values[0]):
+            return str(values[0])
         if not (self._is_single and isinstance(values[0], list)):
             written, key = self._spell(values, scope)
             return written if not self.is_by_value else None if all(map(has_no_value, values)) else key
@@ -132,10 +139,14 @@ class KeyTemplate:
         return values if self._is_single else tuple(dict.fromkeys(self._spell(values, scope)))
 
     def _values(self, scope: Mapping[str, Any], required: bool) -> list[Any]:
-        if self.is_by_value and not required:
-            return [value_or_null(program, scope) for program in self._programs]
         if self._is_single and not self.is_by_value:
-            return [self._template.fill(scope)]
+            program = self._programs[0]
+            value = program.evaluate(scope)
+            return [value if type(value) is str else require_value(value, program.text, program.offset)]
+        if self.is_by_value and not required:
+            if self._is_single:
+                return [value_or_null(self._programs[0], scope)]
+            return [value_or_null(program, scope) for program in self._programs]
         values = [program.evaluate(scope) for program in self._programs]
         return [value.value if type(value) is Optional else value for value in values]
 
@@ -143,11 +154,9 @@ class KeyTemplate:
         """The text of format 1, and that of format 2."""
         if self._is_single:
             value = values[0]
-            if type(value) is int or (type(value) is str and value.isdigit()):
-                return (text := str(value)), text
             return "" if value is None else key_text(value), key_of(value, mark_of_scope(scope))
         written, keys, given = [], [], iter(values)
-        for segment in self._template.segments:
+        for segment in self.segments:
             if isinstance(segment, str):
                 text = key = segment
             elif has_no_value(value := next(given)) and self.is_by_value:
@@ -175,6 +184,13 @@ class KeyTemplate:
             self._spellings.clear()
         if self._spellings.setdefault(hash(key), hash(written)) != hash(written):
             self._format.note("keys of messages", self.text)
+
+
+def _is_own_key(value: Any) -> bool:
+    """Whether both formats certainly have the text of a value as its key. Most keys need no more work."""
+    if type(value) is str:
+        return value.isdigit() or (value[:1].isalpha() and not value[-1].isspace())
+    return type(value) is int
 
 
 def _is_empty(value: Any) -> bool:

@@ -12,6 +12,7 @@ from esb.expressions.invariants import Failure, memo_of
 from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
+from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
@@ -96,7 +97,7 @@ def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
     keys, missing = list[str](), 0
     for scope in scopes:
         try:
-            keys.append(key_of(unwrap_optional(program.evaluate(scope)), getattr(scope, "decimal_mark", "")))
+            keys.append(key_of(unwrap_optional(program.evaluate(scope)), mark_of_scope(scope)))
         except MissingField:
             missing += 1
             if missing == len(scopes):

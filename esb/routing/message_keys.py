@@ -62,7 +62,7 @@ def fill_part_key(text: KeyTemplate, part: Message, scope: MessageScope, route: 
     if not key.text.strip():
         raise MessageError(f"once: {text.text} is empty", code="M251", place="once")
     as_written = partial(content_digest, part.body, part.raw)
-    by_value = partial(_digest_by_value, part.body, part.raw, part.mark_of_codec())
+    by_value = partial(_digest_by_value, part.body, part.raw, part.key_mark)
     own, other = (by_value, as_written) if key.is_by_value else (as_written, by_value)
     return PartKey(key.text, own(), float(route.once_for), route.duplicate, key.other, other, key.is_by_value)
 

@@ -416,7 +416,8 @@ class Planner:
         route, hint = self.route, "" if self.route.split_index is None else SPLIT_HINT
         try:
             if route.once is not None:
-                once, context.other_key, _ = fill_once(route.once, scope, hint)
+                key = fill_once(route.once, scope, hint)
+                once, context.other_key = key.text, key.other
             return once, fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error

@@ -64,7 +64,7 @@ class Lookup(Struct, frozen=True):
         """The key of the row that has the same value in another spelling."""
         parts = [element_text(part) for part in self._parts_of(value)]
         key = tuple([key_of(part, mark) for part in parts])
-        equal = [*self.spellings.get(key, ()), *([key] if key in self.rows else ())]
+        equal: list[Key] = [*self.spellings.get(key, ()), *([key] if key in self.rows else ())]
         if not equal:
             return None
         if not self.format.applies("keys of tables"):
