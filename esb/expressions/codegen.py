@@ -151,7 +151,7 @@ class ExpressionCompiler:
     def _begin(self, tree: Any) -> None:
         self.body_fields = frozenset(repeated.body_fields(tree))
         self.compared_sizes = dict(repeated.compared_sizes(tree))
-        self._invariants = invariants.InvariantParts(tree, self._functions, self.changing).variables
+        self._invariants = invariants.invariant_parts(tree, self._functions, self.changing)
 
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""

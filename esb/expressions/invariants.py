@@ -73,13 +73,13 @@ def keep_result(compute: Callable[[Any], Any], variables: frozenset[str]) -> Cal
     """A function that keeps the result of `compute` in the memo of its scope, while these variables stay the same."""
     key = object()
 
-    def kept(scope: Any) -> Any:
+    def cached(scope: Any) -> Any:
         memo, values = memo_of(scope), [value_in(scope, name) for name in variables]
         if key not in memo or not all(map(is_, memo[key][1], values)):
             memo[key] = compute(scope), values
         return memo[key][0]
 
-    return kept
+    return cached
 
 
 class InvariantParts:
@@ -120,29 +120,40 @@ class InvariantParts:
             return node.name in self._functions and node.name not in _QUICK_FUNCTIONS
         return _is_loop(node) or ends_with_selector(node)
 
-    def _choose(self, node: Any, changing: frozenset[str], kept_by: frozenset[str], *, is_collected: bool) -> None:
-        """`kept_by` are the variables of the kept part around the node. A list that a loop collects is not kept: its
+    def _choose(self, node: Any, changing: frozenset[str], cached_by: frozenset[str], *, is_collected: bool) -> None:
+        """`cached_by` are the variables of the kept part around the node. A list that a loop collects is not kept: its
         steps limit the size of the result."""
         if id(node) not in self._costly:
             return
         reads = self._reads[id(node)]
         is_container = isinstance(node, (ListLiteral, MapLiteral, Ternary)) or node.type in ("list", "map")
-        is_repeated = reads.isdisjoint(changing) if changing else reads < kept_by
+        is_repeated = reads.isdisjoint(changing) if changing else reads < cached_by
         if is_repeated and not (is_collected and is_container) and not isinstance(node, (ListLiteral, Selector)):
-            self.variables[id(node)] = kept_by = reads
+            self.variables[id(node)] = cached_by = reads
             changing, is_collected = frozenset(), False
         if not isinstance(node, Macro):
             is_passed_on = is_collected and isinstance(node, (ListLiteral, MapLiteral, Ternary))
             for part in children(node):
-                self._choose(part, changing, kept_by, is_collected=is_passed_on)
+                self._choose(part, changing, cached_by, is_collected=is_passed_on)
             return
-        self._choose(node.operand, changing, kept_by, is_collected=False)
+        self._choose(node.operand, changing, cached_by, is_collected=False)
         if _is_loop(node):
             changing, is_collected = frozenset(node.variables), True
         elif not changing.isdisjoint(self._reads[id(node.operand)]):
             changing = changing.union(node.variables)
         for part in node.arguments:
-            self._choose(part, changing, kept_by, is_collected=is_collected)
+            self._choose(part, changing, cached_by, is_collected=is_collected)
+
+
+def invariant_parts(
+    tree: Any, functions: Mapping[str, Function], changing: frozenset[str]
+) -> dict[int, frozenset[str]]:
+    """The `variables` of `InvariantParts`. Most trees are evaluated once and have no loop, and are not measured."""
+    return InvariantParts(tree, functions, changing).variables if changing or _has_loop(tree) else {}
+
+
+def _has_loop(node: Any) -> bool:
+    return _is_loop(node) or any(map(_has_loop, children(node)))
 
 
 def _is_loop(node: Any) -> bool:

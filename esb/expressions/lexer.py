@@ -24,7 +24,7 @@ _TOKEN: Final = re.compile(
 )  # fmt: skip
 _POSITION: Final = re.compile(r"\.(\?)?([0-9]+)")
 _FIELD: Final = r"[@#]?\w[\w:-]*+"
-_SELECTOR: Final = re.compile(rf"\[ *(?:\* *\]|(?P<field>{_FIELD}(?:\.{_FIELD})*+) *(?P<operator>!?=)(?!=) *)")
+_SELECTOR: Final = re.compile(rf"\[ *(?:\* *\]|(?P<field>{_FIELD}(?>\.{_FIELD})*+) *(?P<operator>!?=)(?!=) *)")
 _WRITTEN_VALUE: Final = re.compile(r"""(?:"[^"\\\n]*"|'[^'\\\n]*'|(?P<bare>[^\[\]"'=<>(){}?&|\n]*+)) *\]""")
 _BRACKETED_VALUE: Final = re.compile(r"\([\w.]+\) *\]")
 _ESCAPE: Final = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|([\s\S]))")

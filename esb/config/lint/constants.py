@@ -17,7 +17,7 @@ _JOINED_DIGITS: Final = re.compile(r"[0-9)][-/][0-9(]")
 _LEADING_ZEROS: Final = re.compile(r"(?<![0-9.])0+(?=[0-9])")
 
 
-def looks_like_code(text: str) -> bool:
+def is_digits_and_signs(text: str) -> bool:
     """Whether a text has only digits and the signs of dates, codes and telephone numbers."""
     return _DIGITS_AND_SIGNS.fullmatch(text) is not None
 
@@ -41,6 +41,6 @@ def _as_number(text: str, program: Program) -> str:
         if plain == text:
             return ""
         return f"""'decimal("{text}")'""" if re.fullmatch(r"-?(0|[1-9][0-9]*)\.[0-9]+", text) else f'"{plain}"'
-    if looks_like_code(text) and (_JOINED_DIGITS.search(text) or _LEADING_ZEROS.search(text)):
+    if is_digits_and_signs(text) and (_JOINED_DIGITS.search(text) or _LEADING_ZEROS.search(text)):
         return '"' + re.sub(r"(?<=[0-9)]) *([-+/]) *", r" \1 ", _LEADING_ZEROS.sub("", text)) + '"'
     return ""

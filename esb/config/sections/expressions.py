@@ -9,7 +9,7 @@ from datetime import MAXYEAR, MINYEAR, datetime
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
-from esb.config.lint.constants import check_calculated, looks_like_code
+from esb.config.lint.constants import check_calculated, is_digits_and_signs
 from esb.config.lint.step_reads import StepReads
 from esb.config.lint.table_columns import missing_in_calls
 from esb.config.model import Config, Place
@@ -226,7 +226,7 @@ class ExpressionChecker:
     def _improve_hint(self, hint: str, text: str, offset: int, length: int, place: Place) -> str:
         word = text[offset : offset + length]
         is_word = text.isidentifier() and text not in ("item", "index", "outer", "group")
-        if (place[0] == "map" and is_word and not hint.startswith("did you mean")) or looks_like_code(text):
+        if (place[0] == "map" and is_word and not hint.startswith("did you mean")) or is_digits_and_signs(text):
             return f'for the text write {{ text = "{text}" }}'
         return _SCOPE_HINTS.get(word, hint)
 

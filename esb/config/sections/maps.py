@@ -27,7 +27,7 @@ _EACH_HINT: Final = """write { each = CEL, map = "NAME" }, with or without by, o
 def read_map(name: str, fields: Mapping[str, Any], diagnostics: Diagnostics, format: ConfigFormat) -> MapSpec:
     """The map of a table. An invalid entry is reported and left out."""
     place: Place = ("map", name)
-    entries = list(_MapReader(diagnostics, format).read_table(fields, (), place))
+    entries = list(_MapReader(diagnostics, format).read_fields(fields, (), place))
     # TOML puts `a.y` beside an earlier `a.x`, and so before a named value that stands between them.
     entries.sort(key=lambda entry: entry.role != "let")
     return MapSpec(name, place, fields, tuple(entries))
@@ -39,15 +39,15 @@ class _MapReader:
         self._format = format
         self._named: set[str] = set()
 
-    def read_table(self, table: Mapping[str, Any], above: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
-        for key, written in table.items():
+    def read_fields(self, fields: Mapping[str, Any], above: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
+        for key, written in fields.items():
             here: Place = (*place, key)
             if key == _COPY_KEY:
                 yield from self._read_copies(written, above, here)
             elif named := _LET_KEY.fullmatch(key):
                 yield from self._read_named(named[1], written, here)
             elif self._is_object(written, here):
-                yield from self.read_table(written, (*above, *self._names(key, here)), here)
+                yield from self.read_fields(written, (*above, *self._names(key, here)), here)
             elif (value := self._read_value(written, here)) is not None:
                 yield MapEntry("field", (*above, *self._names(key, here)), value)
 
