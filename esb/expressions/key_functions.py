@@ -160,10 +160,10 @@ def with_optional_key(name: str, call: Any, arguments: tuple[Any, ...]) -> tuple
             return arguments
         case "translate", (key, *rest):
             return (or_null(key), *rest)
-        case "lookup", (Constant(value=table), _) if table not in getattr(call, "with_empty_keys", ()):
+        case "lookup", (Constant(value=lookup), _) if lookup not in getattr(call, "with_empty_keys", ()):
             return arguments
-        case "lookup", (table, key, *rest):
-            return (table, or_null(key), *rest)
+        case "lookup", (lookup, key, *rest):
+            return (lookup, or_null(key), *rest)
     return arguments
 
 

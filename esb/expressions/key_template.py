@@ -131,7 +131,7 @@ class KeyTemplate:
             self._format.note("keys of messages", self.text)
         return written
 
-    def fill_for_table(self, scope: Mapping[str, Any]) -> Sequence[Any]:
+    def fill_for_lookup(self, scope: Mapping[str, Any]) -> Sequence[Any]:
         """The value of a single placeholder. Else the text as it is written, and in format 2 also its key."""
         if not self.is_by_value or self._template.constant is not None:
             return (self._template.fill(scope),)

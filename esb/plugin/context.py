@@ -59,7 +59,7 @@ class Text(Protocol):
         this object unchanged: it then also finds the groups that were opened in format 1."""
         ...
 
-    def table_keys(self, message: Message, /) -> Sequence[Any]:
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
         """The keys to look for in a lookup, the best one first."""
         ...
 

@@ -124,8 +124,8 @@ class ScopedText:
     def key(self, message: Message, /, *, required: bool = True) -> str:
         return self._key.fill(self._services.scope(message), required=required).as_text()
 
-    def table_keys(self, message: Message, /) -> Sequence[Any]:
-        return self._key.fill_for_table(self._services.scope(message))
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
+        return self._key.fill_for_lookup(self._services.scope(message))
 
     @cached_property
     def _key(self) -> KeyTemplate:

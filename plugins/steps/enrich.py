@@ -65,7 +65,7 @@ class LookupEnrich:
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def _find(self, message: Message) -> Any:
-        keys, mark = self._key.table_keys(message), message.key_mark
+        keys, mark = self._key.lookup_keys(message), message.key_mark
         try:
             return self._lookup.find(keys[0], decimal_mark=mark)
         except MissingField:

@@ -65,8 +65,8 @@ def _without_padded_numbers(condition: Condition) -> Condition:
     padded = {key_of(re.sub(r"^\+?(-?)0*(?=\d)", r"\1", name), "?") for name in filter(_PADDED_NUMBER.fullmatch, names)}
     if not (padded := padded - {key_of(name, "?") for name in names}):
         return condition
-    kept = [value for value in condition.values if type(value) is str or key_of(value) not in padded]
-    return replace(condition, values=frozenset(kept))
+    remaining = [value for value in condition.values if type(value) is str or key_of(value) not in padded]
+    return replace(condition, values=frozenset(remaining))
 
 
 def _read_in_format_1(value: Any) -> Any:

@@ -144,9 +144,9 @@ def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> 
 
 def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
     """The SHA-256 with which this store, or another node of its group, has a key. None for a new or expired one."""
-    for table in ("ledger", "keyring"):
-        query = f"SELECT sha256, expires FROM {table} WHERE scope = ? AND key = ?"
-        found = transaction.db.execute(query, stored_name(transaction.db, name, table)).fetchone()
+    for holder in ("ledger", "keyring"):
+        query = f"SELECT sha256, expires FROM {holder} WHERE scope = ? AND key = ?"
+        found = transaction.db.execute(query, stored_name(transaction.db, name, holder)).fetchone()
         if found is not None and not transaction.is_expired(found[1]):
             return bytes(found[0] or b"")
     return None
