@@ -48,7 +48,7 @@ SETTLE_S = 1.0
 """Wait before a connection is closed: a busy quorum queue loses acknowledgements that come directly before the
 close."""
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 [defaults]

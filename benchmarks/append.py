@@ -25,7 +25,7 @@ from esb.runtime.bus import open_bus
 from esb.runtime.gc_tuning import tune_gc
 
 CONFIG = """
-esb = 1
+esb = 2
 [defaults]
 owner = "bench"
 [target.out]

@@ -36,7 +36,7 @@ from esb.store.records import NewBody
 ESB = str(Path(sys.executable).parent / "esb")
 RUNS = 3
 HEAD = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 [defaults]

@@ -42,7 +42,7 @@ BATCH = 400
 BAR = 0.05
 
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 name = "change"
 [defaults]

@@ -34,7 +34,7 @@ BAR = 6
 LIMIT_MB = 500
 """The most memory for eight messages of 25 MB."""
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 http = "127.0.0.1:HTTP_PORT"
 [defaults]

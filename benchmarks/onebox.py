@@ -45,7 +45,7 @@ LATENCY_S = 10
 LIBRARIES = "aiohttp.web, aiosqlite, click, msgspec, pluggy, tomli, uvloop"
 
 HTTP_TABLE = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 http = "127.0.0.1:{port}"
@@ -223,7 +223,7 @@ def part_c(backlog: int, count: int) -> None:
 
 
 def idle_table(routes: int) -> str:
-    head = f'esb = 1\n[bus]\nname = "idle"\nhttp = "127.0.0.1:{free_port()}"\n[defaults]\nowner = "bench"\n'
+    head = f'esb = 2\n[bus]\nname = "idle"\nhttp = "127.0.0.1:{free_port()}"\n[defaults]\nowner = "bench"\n'
     head += '[target.out]\nfile = "out"\nname = "{message.id}"\n'
     route = (
         '[route.r{0}]\nfrom = {{ http = "POST /r{0}" }}\ndo = [{{ read = "json" }}]\n'

@@ -35,7 +35,7 @@ BAR_MS, BAR_RATIO = 100, 0.95
 OPEN_PAGES = ("/", "/", "/", "/ui/map", "/?filter=r1")
 
 HEAD = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 http = "127.0.0.1:{port}"

@@ -20,7 +20,7 @@ BAR_MEMORY = 50_000_000
 BAR_RATE = 0.5
 
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 name = "rounds"
 [defaults]

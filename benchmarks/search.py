@@ -36,7 +36,7 @@ do = [{ read = "json" }]
 keys = { order = "{body.id}" }
 to = ["erp", "rare"]
 """
-TARGETS = 'esb = 1\n[defaults]\nowner = "bench"\n[target.erp]\nmemory = "erp"\n[target.rare]\nmemory = "rare"\n'
+TARGETS = 'esb = 2\n[defaults]\nowner = "bench"\n[target.erp]\nmemory = "erp"\n[target.rare]\nmemory = "rare"\n'
 CONFIG = TARGETS + "".join(ROUTE.replace("NAME", name) for name in ROUTES)
 FILL = (
     """INSERT INTO message (id, uid, made, route, table_hash, accepted_at, state, reason, headers, source, keys,

@@ -27,7 +27,7 @@ from esb.store.records import NewBody
 ESB = str(Path(sys.executable).parent / "esb")
 RUNS = 3
 BODY = b'{"total": 5000, "country": "DE"}'
-HEAD = 'esb = 1\n[defaults]\nowner = "bench"\n'
+HEAD = 'esb = 2\n[defaults]\nowner = "bench"\n'
 ROUTE = """
 [target.t{0}]
 memory = "t{0}"

@@ -32,7 +32,7 @@ WARM = 200
 PATIENCE = 120.0
 """Seconds that one run may take."""
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 [defaults]

@@ -34,7 +34,7 @@ ORDER = (
     f"<Customer><Name>Example GmbH</Name><City>Wien</City></Customer><Lines>{LINES}</Lines></Order>"
 )
 CONFIG = """
-esb = 1
+esb = 2
 [bus]
 name = "bench"
 [defaults]

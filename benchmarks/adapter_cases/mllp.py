@@ -25,7 +25,7 @@ from hl7.mllp import open_hl7_connection, start_hl7_server
 from esb import Delivery, Incoming
 
 LOOPBACK, CONNECTIONS, TIMEOUT_S = "127.0.0.1", 8, 120
-CONFIG = """esb = 1
+CONFIG = """esb = 2
 [defaults]
 owner = "bench"
 [route.admissions]

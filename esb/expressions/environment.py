@@ -28,8 +28,6 @@ from esb.redaction import Secrets
 VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
 ) | {"status", "reply", "i", "state", "Link"}
-_VARIABLES_WITH_RULES: Final = VARIABLES | {"bus"}
-"""The format holds for expressions over a message, and for the rules of `policy.toml`. Any other is plain CEL."""
 _VARIABLE_TYPES: Final = {"header": "map", "now": "timestamp", "today": "string"}
 SHIPPED_FUNCTIONS: Final = dict(STANDARD) | {
     function.name: function
@@ -67,8 +65,8 @@ class Environment:
         secrets: Secrets | None = None,
         holidays: Holidays = no_holidays,
     ) -> None:
-        has_rules = variables is None or not variables.isdisjoint(_VARIABLES_WITH_RULES)
-        self.format: Final = format if format is not None and has_rules else ConfigFormat()
+        is_of_messages = variables is None or not variables.isdisjoint(VARIABLES)
+        self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
         self.budget: Final = budget
         self.zone: Final = zone
         self.variables: Final = VARIABLES if variables is None else variables

@@ -191,7 +191,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             effect=_effect,
             example="""do = [
   { read = "json" },
-  { set = { "body.total" = 'body.net + body.tax', "header.x-run" = 'message.id' } },
+  { set = { "body.total" = 'body.price * body.qty', "header.x-run" = 'message.id' } },
 ]""",
         )
     ]

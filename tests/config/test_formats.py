@@ -131,10 +131,8 @@ def test_eval_uses_the_time_zone_of_the_configuration_beside_it(
     assert output.stdout.strip() == '"09"'
 
 
-@pytest.mark.parametrize(("version", "exit_code"), [(1, 2), (2, 0)])
-def test_the_rules_of_the_house_have_the_format_of_the_configuration(
-    version: int, exit_code: int, tmp_path: Path
-) -> None:
-    rule = "[rule.plain]\ncheck = '!has(route.about)'\n"
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_misspelt_field_switches_no_rule_of_the_house_off(version: int, tmp_path: Path) -> None:
+    rule = "[rule.paid]\nwhen = 'route.ownr == \"bank\"'\ncheck = 'bus.encrypt'\n"
     file = write_config(tmp_path, f"esb = {version}\n{PLAIN}", {"policy.toml": rule})
-    assert CliRunner().invoke(esb, ["check", str(file)]).exit_code == exit_code
+    assert "E871" in CliRunner().invoke(esb, ["check", str(file)]).output

@@ -6,6 +6,7 @@ import re
 import shlex
 import tomllib
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -34,9 +35,9 @@ def test_a_job_has_no_python_no_warning_and_no_long_expression(
     expressions: list[str] = []
     compile_expression = Environment.compile
 
-    def record(environment: Environment, text: str) -> Program:
+    def record(environment: Environment, text: str, *more: Any, **options: Any) -> Program:
         expressions.append(text)
-        return compile_expression(environment, text)
+        return compile_expression(environment, text, *more, **options)
 
     monkeypatch.setattr(Environment, "compile", record)
     for block in blocks(page):

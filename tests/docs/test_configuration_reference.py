@@ -25,7 +25,7 @@ from esb.plugin.registry import load_plugins
 REGISTRY = load_plugins()
 WORDS = read_words()
 
-HEAD = """esb = 1
+HEAD = """esb = 2
 {top}
 [secrets]
 admin = "env:A"

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 
 PAGES = [page for page in sorted((ROOT / "docs" / "reference" / "errors").glob("D*.md")) if blocks(page)]
 HEAD = """
-esb = 1
+esb = 2
 [bus]
 http = "127.0.0.1:{port}"
 [defaults]

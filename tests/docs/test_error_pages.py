@@ -46,11 +46,11 @@ def codes() -> set[str]:
 
 def whole(block: str, code: str) -> str:
     """A table of what a page shows: the head, the target erp and an owner are added where the block leaves them out."""
-    if block.startswith("esb = 1") or code == "E106":
+    if code in ("E106", "E168"):
         return block
     owner = "" if "[defaults]" in block else '[defaults]\nowner = "team@example.org"\n'
     target = "" if "[target.erp]" in block or '"erp"' not in block else '[target.erp]\nmemory = "erp"\n'
-    return f"{block}{owner}{target}" if block.startswith("esb = 2") else f"esb = 1\n{owner}{target}{block}"
+    return f"{block}{owner}{target}" if block.startswith("esb = ") else f"esb = 2\n{owner}{target}{block}"
 
 
 def problems(folder: Path, page: str, text: str) -> list[Problem]:

@@ -21,7 +21,7 @@ TABLES = [
     (f"{page.relative_to(ROOT)}:{number}", block, page)
     for page in PAGES
     for number, block in enumerate(re.findall(r"```toml\n(.*?)```", page.read_text(), re.DOTALL), 1)
-    if re.search(r"^esb = 1", block, re.MULTILINE) and page.parent.name != "errors" and "plugins = " not in block
+    if re.search(r"^esb = [12]", block, re.MULTILINE) and page.parent.name != "errors" and "plugins = " not in block
 ]
 LINES = [
     (f"{page.relative_to(ROOT)}", line)

@@ -226,7 +226,7 @@ def test_the_troubleshooting_page_recovers_from_a_broken_configuration(tmp_path:
 
 
 TABLE_COMMANDS = {line.split()[2]: line for line in page_commands() if re.match(r"esb tables \w+ ", line)}
-PLANTS = """esb = 1
+PLANTS = """esb = 2
 [lookup.plants]
 csv = "plants.csv"
 key = "code"

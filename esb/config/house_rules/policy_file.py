@@ -16,7 +16,6 @@ from esb.config.toml import structs, syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem
 from esb.expressions import Environment, ExpressionProblems, Program
-from esb.message.config_format import ConfigFormat
 
 POLICY_NAME: Final = "policy.toml"
 MAX_POLICY_BYTES: Final = 1_000_000
@@ -65,7 +64,7 @@ def has_policy(config: Config) -> bool:
 
 
 def read_policy(config: Config) -> Policy:
-    """The rules beside a configuration, in its format and time zone. Raises ConfigError with every error."""
+    """The rules beside a configuration, in its time zone. Raises ConfigError with every error."""
     folder = config.folder
     file = folder / POLICY_NAME
     text = _read_text(file)
@@ -104,8 +103,8 @@ def _read_rule(name: str, value: Mapping[str, Any], config: Config, diagnostics:
     spec = structs.convert(value, RuleSpec, ("rule", name), diagnostics)
     if spec is None:
         return None
-    variables = frozenset({spec.subject, "bus"})
-    environment = Environment(zone=bus_time_zone(config), variables=variables, format=ConfigFormat(config.format))
+    # Plain CEL in both formats: as no value, a misspelt field would switch its rule off without a word.
+    environment = Environment(zone=bus_time_zone(config), variables=frozenset({spec.subject, "bus"}))
     when = _compile(environment, spec.when, ("rule", name, "when"), diagnostics)
     check = _compile(environment, spec.check, ("rule", name, "check"), diagnostics)
     return None if when is None or check is None else Rule(name, spec, when, check)

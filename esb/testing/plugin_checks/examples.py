@@ -15,6 +15,7 @@ from esb.config.loader import load_with_problems
 from esb.config.model import Config
 from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import ConfigError, Problem
+from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.interfaces import RESERVED_KEYS, Component
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
@@ -103,7 +104,7 @@ def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
             route.setdefault("to", ["sink"])
     document.setdefault("defaults", {}).setdefault("owner", "check")
     document.setdefault("bus", {}).setdefault("http", "127.0.0.1:0")
-    return {"esb": 1, **document}
+    return {"esb": LATEST_FORMAT, **document}
 
 
 def _options_of(component: Component[Any], document: dict[str, Any]) -> Iterator[dict[str, Any]]:

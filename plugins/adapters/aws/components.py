@@ -26,7 +26,7 @@ from esb import Component, Reach, Sample
 _NEEDS: Final = {"aiobotocore": "aws"}
 _ACCESS: Final = ('region = "eu-central-1"', 'access_key = "secret:access"', 'secret_key = "secret:login"')
 _HEAD: Final = (
-    'esb = 1\n\n[defaults]\nowner = "integration@example.org"\n\n'
+    'esb = 2\n\n[defaults]\nowner = "integration@example.org"\n\n'
     '[secrets]\naccess = "file:secrets/access"\nlogin = "file:secrets/login"\n\n'
 )
 _SAMPLE: Final = Sample(

@@ -66,7 +66,7 @@ POLL: Final = Component(
         source_peer=poll_peer,
     ),
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

@@ -100,7 +100,7 @@ SOURCE: Final = Component(
         source_peer=source_peer,
     ),
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

@@ -360,7 +360,7 @@ TARGET: Final = Component(
         moves=("yes", "no", "later", "silence", "close", "late"),
     ),
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

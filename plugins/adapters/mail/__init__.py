@@ -103,7 +103,7 @@ IMAP_SOURCE: Final = Component(
     placement="one node",
     sample=Sample(body=_SAMPLE_BODY, source_peer=peers.imap_server),
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

@@ -98,7 +98,7 @@ def _warn_of_repeats(options: TargetOptions) -> Iterator[OptionError]:
 
 
 def _example(section: str) -> str:
-    head = 'esb = 1\n\n[defaults]\nowner = "integration@example.org"\n\n[secrets]\nlogin = "file:secrets/login"'
+    head = 'esb = 2\n\n[defaults]\nowner = "integration@example.org"\n\n[secrets]\nlogin = "file:secrets/login"'
     return f"{head}\n\n{section}\n"
 
 

@@ -71,7 +71,7 @@ SOURCE: Final = Component(
     on_removed=remove_route,
     sample=SAMPLE,
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"
@@ -103,7 +103,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     check_files=prepare,
     sample=SAMPLE,
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

@@ -124,7 +124,7 @@ SOURCE: Final = Component(
     placement="one node",
     sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, source_peer=source_peer),
     example="""
-esb = 1
+esb = 2
 
 [defaults]
 owner = "integration@example.org"

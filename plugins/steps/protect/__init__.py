@@ -175,7 +175,7 @@ def _step(name: str, about: str, convert: Conversion) -> Component[Any]:
         sample=Sample(body=b'{"iban":"DE02120300000000202051"}', secret="a-key-that-only-the-sample-ever-uses"),
         trusted=True,
         effect=partial(_effect, name),
-        example=f"""esb = 1
+        example=f"""esb = 2
 
 [defaults]
 owner = "integration@example.org"
