@@ -276,9 +276,10 @@ def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Map
         return run(scope)
     except (StepTimeout, MemoryError):
         raise
-    except Exception:
-        pass  # leaves the block first, so that the next error has no context
-    return explain(scope)
+    except Exception as error:
+        if isinstance(error, ExpressionError) and error.place.startswith("map."):
+            raise  # a named value has explained it; to do so at each level would double the work there
+    return explain(scope)  # outside the block, so that the next error has no context
 
 
 def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set[str]:

@@ -136,3 +136,14 @@ def test_a_selector_with_a_computed_value_reads_its_list_once() -> None:
     rows = [{"n": number, "next": str((number + 1) % 500)} for number in range(500)]
     program = Environment(budget=3000).compile("body.map(r, body[n=r.next].n)")
     assert program.evaluate({"body": rows}) == [*range(1, 500), 0]
+
+
+def test_an_error_deep_in_named_lists_does_not_double_the_work_at_each_level() -> None:
+    counted, tree, depth = Counted(), dict[str, Any](parts=[]), 8
+    for _ in range(depth):
+        tree = {"n": 1, "parts": [tree]}
+    part = {"let parts": {"each": "item.parts", "map": "part"}, "n": "seen(item.n)", "parts": "parts"}
+    mapping = compiled(counted.environment, top={"all": {"each": "body.parts", "map": "part"}}, part=part)
+    with pytest.raises(MissingField, match=r"^map.part.n: item.n is missing"):
+        mapping.apply({"body": tree})
+    assert len(counted.calls) <= 2 * depth
