@@ -365,7 +365,7 @@ class TypeChecker:
 
     def _optional_places(self, values: tuple[Any, ...], optional: tuple[int, ...]) -> tuple[int, ...]:
         """Returns the indexes of items written `?x` or `optional(x)`. They are left out when x is missing."""
-        ours = [place for place, value in enumerate(values) if isinstance(value, Macro) and value.name == "optional"]
+        ours = [place for place, value in enumerate(values) if _is_left_out(value)]
         return tuple(sorted({*optional, *ours}))
 
     def _require_optional(self, node: Any) -> None:
@@ -447,6 +447,13 @@ class TypeChecker:
         for finding in () if node.name in ("transformMap", *FOLDS) else index_findings(made, self._locals):
             self.add_finding(*finding)
         return made
+
+
+def _is_left_out(node: Any) -> bool:
+    """Whether an item is `optional(x)`, or a named value that is an optional."""
+    if isinstance(node, Name):
+        return node.named and node.type == "optional_type"
+    return isinstance(node, Macro) and node.name == "optional"
 
 
 def _is_converted(argument: Any, accepted: str) -> bool:

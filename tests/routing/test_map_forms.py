@@ -194,3 +194,8 @@ def test_the_paths_that_a_map_reads_lead_through_its_variables() -> None:
     top = {"let head": "body.head", "o": {"each": "body.rows", "by": "item.k", "map": "one"}}
     reads = compiled(Environment(), top=top, one={"a": "[head.id, outer.x, group[0].n, index]"}).reads()
     assert reads == {"body.head", "body.head.id", "body.x", "body.rows", "body.rows.k", "body.rows.n"}
+
+
+def test_a_named_optional_leaves_its_entry_out_like_the_expression(project: Make) -> None:
+    maps = """"let no" = 'optional(body.note)'\n"let id" = 'optional(body.id)'\na = '[no, id, {"no": no, "id": id}]'"""
+    assert project(maps).send(ROWS) == {"a": ["R", {"id": "R"}]}
