@@ -45,10 +45,9 @@ from esb.expressions.syntax_tree import (
     Select,
     Ternary,
     is_new,
-    path_of,
 )
 from esb.expressions.value_arithmetic import CEL_FUNCTIONS, negate_value
-from esb.expressions.value_comparisons import get_item_by_key, truth_of
+from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import NONE, DoubleLiteral, Optional
 from esb.message.element_text import TEXT_KEY, operand_text
 from esb.message.positions import is_position
@@ -61,7 +60,6 @@ _MAX_BLOCKS: Final = 10
 """Nested blocks in one function. Python allows 20. A deeper part becomes its own function."""
 _OF_FORMAT_2: Final = (
     call_converted,
-    get_item_by_key,
     has_no_text,
     has_no_value,
     negate_value,
@@ -387,6 +385,7 @@ class ExpressionCompiler:
             operand, index = self.named(node.operand), self.scalar(node.index)
             if node.index.type == "dyn":
                 operand = repeated.listed_name(self, node.operand, operand, f"type({index}) is int", kind="index")
+        index = presence_codegen.spelt_key(self, node, operand, index)
         if node.optional:
             found = self.assign(f"get_optional_item({self._optional_owner(node, operand)}, {index})", node)
             repeated.refuse_several(self, node.operand, index, f"{found} is NONE")
@@ -397,8 +396,6 @@ class ExpressionCompiler:
         if isinstance(node.index, Constant) and type(node.index.value) is str:
             is_there = f"type({operand}) is dict and {index} in {operand}"
             return self.assign(f"{operand}[{index}] if {is_there} else get_item({operand}, {index})", node, operand)
-        if is_new(node.index) and node.operand.type != "optional_type" and path_of(node.operand) != "header":
-            return self.assign(f"get_item_by_key({self.scope}, {operand}, {index})", node, operand)
         return self.assign(f"get_item({operand}, {index})", node, operand)
 
     def _list(self, node: ListLiteral) -> str:

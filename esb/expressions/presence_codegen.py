@@ -7,8 +7,9 @@ from typing import Any, Protocol
 
 from esb.expressions import no_value, value_codegen
 from esb.expressions import repetition_codegen as repeated
-from esb.expressions.syntax_tree import Constant, ListLiteral, Macro, Name, Select, is_new
+from esb.expressions.syntax_tree import Constant, Index, ListLiteral, Macro, Name, Select, is_new, path_of
 from esb.expressions.value_codegen import or_none, rule_of
+from esb.expressions.value_comparisons import required_key, spelling_of_key
 from esb.message.element_text import operand_text
 from esb.message.value_rules import has_no_value
 
@@ -112,6 +113,17 @@ def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
     chosen = rule_of(node).choose("optional", lambda found: found, no_value.only_with_value)
     is_filled = f"{optional} is NONE or {_is_filled(f'{optional}.value')}"
     return compiler.assign(f"{optional} if {is_filled} else {compiler.constant(chosen)}({optional})", node)
+
+
+def spelt_key(compiler: Compiler, node: Index, operand: str, key: str) -> str:
+    """Returns a name for a key from the message. In format 2 any spelling of it finds its entry or its item."""
+    if node.index.rules is None or path_of(node.operand) == "header":
+        return key
+    new = required_key if is_new(node) and node.type != "optional_type" else spelling_of_key
+    chosen = compiler.constant(rule_of(node).choose("keys of tables", lambda _scope, _operand, given: given, new))
+    is_entry = f"type({operand}) is dict and type({key}) is str and {key} in {operand}"
+    is_exact = f"{is_entry} or type({operand}) is list and type({key}) is int"
+    return compiler.assign(f"{key} if {is_exact} else {chosen}({compiler.scope}, {operand}, {key})", node, operand)
 
 
 def compile_presence(compiler: Compiler, node: Macro) -> str:

@@ -56,7 +56,7 @@ def _operand(scope: Any, value: Any, place: int) -> Any:
     if has_no_value(value):
         raise NoValue(place)
     if type(value) is str:
-        time = time_in(scope, value) if value[4:5] == "-" else None
+        time = time_in(scope, value) if value.lstrip()[4:5] == "-" else None
         if isinstance(time, datetime):
             return as_bus_time(time, zone_of_scope(scope))
         return time or read_number(scope, value)

@@ -25,7 +25,7 @@ from esb.expressions.spellings import (
     time_in,
     truth_in,
 )
-from esb.expressions.tree_access import KeyAbsent, get_item, unwrap_optional
+from esb.expressions.tree_access import KeyAbsent, unwrap_optional
 from esb.message.element_text import element_text, operand_text
 from esb.message.value_rules import has_no_value, key_of
 
@@ -35,6 +35,9 @@ Comparison = Callable[[Any, Any, Any, Any], bool]
 _DAY_FIRST: Final = re.compile(r"(\d\d?)\.(\d\d?)\.(\d{4})", re.ASCII)
 _COMPACT_TIME: Final = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])[0-3]\d([0-2]\d([0-5]\d){0,2}(\.\d+)?)?", re.ASCII)
 _YEAR_LAST: Final = re.compile(r"\d\d?[./-]\d\d?[./-]\d{4}(?!\d)", re.ASCII)
+_NO_PLAIN_NUMBER: Final = re.compile(r"[\s.,eE-]")
+"""Each other spelling of a text of digits has one of these characters."""
+_MAY_BE_NUMBER_OR_TIME: Final = re.compile(r"-?[\d.,]+([eE][+-]?\d+)?$|\d{4}-\d\d-\d\d")
 
 
 def equal_values(scope: Any, left: Any, right: Any, meter: Meter) -> bool:
@@ -70,8 +73,8 @@ def _equal_texts(scope: Any, left: str, right: str) -> bool:
         return True
     if mark in (",", "?") and ("," in one) != ("," in other):
         return key_of(one.replace(",", ".")) == key_of(other.replace(",", ".")) and not _has_thousands(one, other)
-    if len(one) > 10 and len(other) > 10 and (moment := time_in(scope, one)) is not None:
-        return moment == time_in(scope, other)
+    if max(len(one), len(other)) > 10 and (moment := time_in(scope, one)) and (second := time_in(scope, other)):
+        return moment_of(scope, moment) == moment_of(scope, second)
     return False
 
 
@@ -116,39 +119,46 @@ def is_among(scope: Any, item: Any, container: Any, meter: Meter) -> bool:
             return item in container
         return any(equal_values(scope, item, other, meter) for other in container)
     if isinstance(container, Mapping):
-        return _find_key(scope, container, operand_text(item)) is not ABSENT
+        return find(container, spelling_of_key(scope, container, operand_text(item))) is not ABSENT
     if has_no_value(container):
         return False
     raise TypeMismatch("in", item, container)
 
 
 def _is_certainly_not_in(text: str, items: Sequence[Any]) -> bool:
-    """Searches a list of texts for a word without a step of Python for each item."""
+    """Searches a list of texts for another spelling of a text, without a step of Python for each item."""
     word = text.strip()
     try:
-        return word[:1].isalpha() and truth_in(word) is None and word not in "\0".join(items)
+        joined = "\0".join(items)
     except TypeError:
         return False
+    if word.isdigit():
+        return word not in items and _NO_PLAIN_NUMBER.search(joined) is None
+    if not word or truth_in(word) is not None or _MAY_BE_NUMBER_OR_TIME.match(word):
+        return False
+    return word not in joined or word not in map(str.strip, items)
 
 
-def _find_key(scope: Any, container: Mapping[Any, Any], key: Any) -> Any:
-    found = find(container, key)
-    if found is ABSENT and not isinstance(key, (list, tuple, Mapping)):
-        found = container.get(key_of(key, mark_of_scope(scope)), ABSENT)
-    if found is ABSENT and type(key) is str and key_of(number := number_in(scope, key)) == key_of(key) != "":
-        return find(container, number)
-    return found
+def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
+    """The key as a map spells it, or as the index of a list. Without such a spelling, the key itself."""
+    owner = unwrap_optional(operand)
+    if isinstance(owner, (list, tuple)):
+        return place if type(key) is str and (place := number_in(scope, key)) is not None else key
+    if not isinstance(owner, Mapping) or isinstance(key, (list, tuple, Mapping)) or find(owner, key) is not ABSENT:
+        return key
+    if (plain := key_of(key, mark_of_scope(scope))) in owner:
+        return plain
+    is_number_text = type(key) is str and key_of(number := number_in(scope, key)) == key_of(key) != ""
+    return number if is_number_text and find(owner, number) is not ABSENT else key
 
 
-def get_item_by_key(scope: Any, operand: Any, key: Any) -> Any:
-    """`operand[key]` for a key of a message: any spelling of it finds the entry of a map, or the item of a list."""
-    if isinstance(operand, Mapping) and (found := _find_key(scope, operand, key)) is not ABSENT:
-        return found
-    if has_no_value(key) or has_no_value(operand):
+def required_key(scope: Any, operand: Any, key: Any) -> Any:
+    """Like `spelling_of_key`. Raises KeyAbsent when the item is not there for lack of a value."""
+    key = spelling_of_key(scope, operand, key)
+    is_entry = isinstance(operand, Mapping) and find(operand, key) is not ABSENT
+    if not is_entry and (has_no_value(key) or has_no_value(operand)):
         raise KeyAbsent(operand, key)
-    if isinstance(operand, (list, tuple)) and type(key) is str and (place := number_in(scope, key)) is not None:
-        return get_item(operand, place)
-    return get_item(operand, key)
+    return key
 
 
 def ordering(operator: str, *, as_texts: bool = False) -> Comparison:

@@ -82,7 +82,9 @@ def with_keys(tree: Any, decimal_mark: str = "") -> Any:
 def _key_of_text(text: str, decimal_mark: str) -> str:
     if text.isdigit() or text[:1].isalpha():
         return _TRUTH_KEYS.get(text, text)
-    if len(text) > 16 and isinstance(moment := as_day_or_time(text), datetime) and not _NANOSECONDS.search(text):
+    if len(text) > 10 and (moment := as_day_or_time(text)) is not None and not _NANOSECONDS.search(text):
+        if not isinstance(moment, datetime):
+            return moment.isoformat()
         return _key_of_moment(moment) if moment.tzinfo else text
     has_comma = decimal_mark in (",", "?")
     if has_comma and _MAY_BE_THOUSANDS.fullmatch(text):

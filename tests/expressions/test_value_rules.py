@@ -11,7 +11,7 @@ import pytest
 from support.paths import ROOT
 
 from esb.errors import ExpressionError, MissingField
-from esb.expressions import NONE, Environment, ExpressionProblems
+from esb.expressions import NONE, Environment, ExpressionProblems, value_comparisons
 from esb.expressions.operators import Meter
 from esb.expressions.value_comparisons import equal_values, ordering
 from esb.message.config_format import ConfigFormat
@@ -285,6 +285,9 @@ def test_a_case_that_is_false_for_lack_of_a_value_names_the_field(x):
         ('body.?x.orValue("")', "", "", None),
         ("body.x.min()", ["b", ""], "", "lists"),
         ("body.x * 1.19", 100, 119, None),
+        ('var.codes[?body.x].orValue("no")', 100, "no", "keys of tables"),
+        ('default(var.codes[body.x], "no")', "100.0", "no", "keys of tables"),
+        ('default(var.codes[body.x], "no")', 101, "no", None),
     ],
 )
 def test_format_1_keeps_its_result_and_notes_where_format_2_has_another(text, x, result, difference):
@@ -307,6 +310,44 @@ def test_format_1_notes_a_row_of_a_routing_table_that_format_2_would_find():
     old, rows = Environment(), [f'(body.x) == "{key}"' for key in ("100", "DE", "FR")]
     assert old.compile_cases(rows).choose(scope_of(x=100)).cases == ()
     assert list(old.format.noted) == [("equality", "body.x")]
+
+
+@pytest.mark.parametrize("x", HUNDREDS)
+@pytest.mark.parametrize(
+    "text",
+    ["var.codes[?body.x]", "var.?codes[body.x]", '{100: "Ulm"}[?body.x]', 'lists.range(101).map(n, "Ulm")[?body.x]'],
+)
+def test_an_optional_index_takes_any_spelling_of_its_key(text, x):
+    assert value(f'{text}.orValue("no")', x=x) == "Ulm"
+
+
+@pytest.mark.parametrize("x", [" 2026-03-01 ", "2026-03-01Z", "2026-03-01+01:00", "2026-03-01-05:00"])
+def test_a_day_is_the_same_with_blanks_or_an_offset(x):
+    assert value('body.x == "2026-03-01" && body.x in ["2026-03-01"] && body.x in [body.y]', x=x, y="2026-03-01")
+    assert value('translate(body.x, {"2026-03-01": 1}, 0)', x=x) == 1
+    assert value('body.x + duration("24h")', x=x) == date(2026, 3, 2)
+
+
+@pytest.mark.parametrize(("x", "is_equal"), [("2026-02-28T23:00:00Z", True), ("2026-03-01T00:00:00Z", False)])
+def test_the_text_of_a_day_equals_that_of_its_start(x, is_equal):
+    assert value('body.x <= "2026-03-01" && body.x >= "2026-03-01"', x=x) is is_equal
+    assert value('body.x == "2026-03-01"', x=x) is is_equal
+
+
+@pytest.mark.parametrize("environment", [NEW, Environment()])
+@pytest.mark.parametrize("pattern", ["{}", "A{}", "00{}", "47-{}"])
+def test_a_list_of_codes_is_searched_without_a_comparison_for_each_item(environment, pattern, monkeypatch):
+    monkeypatch.delattr(value_comparisons, "equal_values")
+    codes = [pattern.format(number) for number in range(10, 200)]
+    assert environment.compile("body.x in body.all").evaluate(scope_of(x=pattern.format(1), all=codes)) is False
+
+
+@pytest.mark.parametrize(
+    ("x", "other"),
+    [*(("100", other) for other in HUNDREDS), *((other, "100") for other in HUNDREDS), ("0", "-0"), ("A1", "A1\n")],
+)
+def test_a_list_is_searched_for_other_spellings(x, other):
+    assert value("body.x in body.all", x=x, all=["7", other])
 
 
 PAGE = (ROOT / "docs" / "reference" / "values.md").read_text()
