@@ -23,6 +23,7 @@ from weakref import WeakSet
 
 import msgspec
 
+from esb.errors import NotReady, StepTimeout, describe
 from esb.plugin.watchdog import allow_waiting
 
 MAX_COMPILE_S: Final = 120.0
@@ -40,6 +41,9 @@ class Reply(msgspec.Struct, frozen=True):
     error: str = ""
     message: str = ""
     report: str = ""
+
+
+_ENDED: Final = Reply(error="the process of Saxon has ended, perhaps for lack of memory")
 
 
 class Program:
@@ -66,12 +70,17 @@ class SaxonProcess:
             return self._prepare(program)
 
     def run(self, program: Program, document: str, params: Mapping[str, str], as_utf_8: bool) -> Reply:
-        with ExitStack() as stack:
-            with allow_waiting(MAX_TURN_S):
-                stack.enter_context(self._lock)
-                prepared = self._prepare(program)
-            request = {"key": program.key, "document": document, "params": params, "as_utf_8": as_utf_8}
-            return prepared if prepared.error else self._ask(request, float("inf"))
+        """An end of the process is no bad data, so the document gets a second process. Raises StepTimeout when that
+        ends too, and NotReady when none starts."""
+        request = {"key": program.key, "document": document, "params": params, "as_utf_8": as_utf_8}
+        for _ in range(2):
+            with ExitStack() as stack:
+                with allow_waiting(MAX_TURN_S):
+                    stack.enter_context(self._lock)
+                    self._require(program)
+                if (reply := self._ask(request, float("inf"))) is not _ENDED:
+                    return reply
+        raise StepTimeout(_ENDED.error)
 
     def stop(self) -> None:
         process, self._process, self._compiled = self._process, None, set()
@@ -80,6 +89,15 @@ class SaxonProcess:
             process.wait()
             for pipe in (self._requests, self._replies, self._lifeline):
                 pipe.close()
+
+    def _require(self, program: Program) -> None:
+        """The program has been compiled before, so each error is one of the machine."""
+        try:
+            error = self._prepare(program).error
+        except OSError as failure:
+            error = describe(failure)
+        if error:
+            raise NotReady(f"Saxon cannot start: {error}")
 
     def _prepare(self, program: Program) -> Reply:
         if self._process is None or self._process.poll() is not None:
@@ -119,7 +137,7 @@ class SaxonProcess:
             return msgspec.msgpack.decode(self._replies.recv_bytes(), type=Reply)
         except (EOFError, OSError):
             self.stop()
-            return Reply(error="the process of Saxon has ended, perhaps for lack of memory")
+            return _ENDED
         except BaseException:
             self.stop()
             raise

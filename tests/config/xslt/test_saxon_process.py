@@ -10,12 +10,14 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support.stylesheets import config, outcome, sheet, value_of
 from support.waiting import until
 
-from esb.config.xslt.saxon_process import Program, SaxonProcess
+from esb.config.xslt.saxon_process import Program, Reply, SaxonProcess
+from esb.errors import NotReady
 from esb.testing.harness import open_harness
 
 SUM = sheet(value_of("sum(for $a in 1 to xs:integer(.), $b in 1 to xs:integer(.) return ($a * $b) mod 7)"))
@@ -95,3 +97,37 @@ async def test_a_stylesheet_in_a_loop_does_not_outlive_a_bus_that_is_killed() ->
     finally:
         if state_of(saxon) != "Z":
             os.kill(saxon, signal.SIGKILL)
+
+
+def end_during_runs(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    """Ends the process at its next documents, as a service manager or a lack of memory does."""
+    ask, left = SaxonProcess._ask, list(range(count))
+
+    def ask_ended(saxon: SaxonProcess, request: dict[str, Any], limit_s: float) -> Reply:
+        if "document" in request and left and saxon._process is not None:
+            left.pop()
+            saxon._process.kill()
+        return ask(saxon, request, limit_s)
+
+    monkeypatch.setattr(SaxonProcess, "_ask", ask_ended)
+
+
+RULES = """<schema xmlns="http://purl.oclc.org/dsdl/schematron" queryBinding="xslt2">
+<pattern><rule context="a"><assert test=". = 2">is not 2</assert></rule></pattern></schema>"""
+LENIENT_STEPS = ['{ xslt = "maps/o.xsl", bad = "note" }', '{ check = "a@1", bad = "note" }']
+
+
+@pytest.mark.parametrize("step", LENIENT_STEPS)
+async def test_the_end_of_the_process_is_not_taken_for_bad_data(monkeypatch: pytest.MonkeyPatch, step: str) -> None:
+    async with open_harness(config(step), files={"maps/o.xsl": SUM, "contracts/a@1.sch": RULES}) as bus:
+        end_during_runs(monkeypatch, 3)
+        assert "Saxon has ended" in await outcome(bus, "<a>2</a>")
+        assert await outcome(bus, "<a>2</a>") in (b"9", b"<a>2</a>")
+
+
+def test_a_message_waits_while_the_process_cannot_start(saxon: SaxonProcess, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr(sys, "executable", "/nowhere/python")
+        with pytest.raises(NotReady, match="Saxon cannot start"):
+            saxon.run(program(SUM), "<a>2</a>", {}, False)
+    assert saxon.run(program(SUM), "<a>2</a>", {}, False).result == b"9"
