@@ -117,6 +117,14 @@ def test_rows_without_a_key_are_one_group(project: Make) -> None:
     assert made.send([{"k": ""}, {"k": "007"}, {}, {"k": None}, {"k": 7}]) == [{"n": 3}, {"n": 1}, {"n": 1}]
 
 
+@pytest.mark.parametrize("last", [0, 40], ids=["ring", "chain"])
+def test_maps_that_each_use_the_next_twice_are_checked_at_once(project: Make, last: int) -> None:
+    uses = "a = {{ each = '{0}.a', map = 'n{1}' }}\nb = {{ each = '{0}.b', map = 'n{1}' }}\n"
+    inner = "".join(f"[map.n{at}]\n{uses.format('item', at + 1 if at < 39 else last)}" for at in range(40))
+    made = project(uses.format("body", 0) + inner + ("[map.n40]\nn = 'item.n'" if last else ""))
+    assert made.check() == ""
+
+
 def test_a_map_that_uses_itself_can_count_its_depth() -> None:
     node = {"let depth": "depth + 1", "at": "depth", "in": {"each": "item.more", "map": "node"}}
     mapping = compiled(Environment(), top={"let depth": 0, "in": {"each": "body.more", "map": "node"}}, node=node)

@@ -27,6 +27,8 @@ ANYWHERE: Final = "**"
 SAFE: Final = ""
 """The label of a field that a step has protected or removed."""
 
+_MAX_MAP_DEPTH: Final = 8
+"""A deeper map counts as copying its items: the ways to it may double with each level."""
 _KEY: Final = r"""\.\??(\w+)\b(?!\()|\[\??["']([^"']*)["']\]"""
 _SELECTOR: Final = r"\[(?:\*|[@#\w.:-]+ *!?=[^\[\]=]*)\]"
 _REFERENCE: Final = re.compile(rf"""(?<![\w."'])([A-Za-z_]\w*)\b((?:{_KEY}|\[\d+\]|{_SELECTOR})*)""")
@@ -94,7 +96,7 @@ class Classified(Struct, frozen=True):
                     found[()] = label
         return found
 
-    def in_map(self, name: str, maps: Mapping[str, MapSpec]) -> Labels:
+    def in_map(self, name: str, maps: Mapping[str, MapSpec], depth: int = 0) -> Labels:
         """The labels within the result of a map. It is left out of `maps` for its inner maps, since it may use
         itself."""
         others = {key: spec for key, spec in maps.items() if key != name}
@@ -102,21 +104,21 @@ class Classified(Struct, frozen=True):
         for entry in maps[name].entries if name in maps else ():
             value = entry.value
             inner = state.in_expression(value.text) if isinstance(value, Computed) else {}
-            inner = state.in_each(value, others) if isinstance(value, Each) else inner
+            inner = state.in_each(value, others, depth + 1) if isinstance(value, Each) else inner
             if entry.role == "let":
                 state = state.with_values(entry.path, inner)
             else:
                 found |= {(*entry.path, *keys): label for keys, label in inner.items()}
         return found
 
-    def in_each(self, each: Each, maps: Mapping[str, MapSpec]) -> Labels:
+    def in_each(self, each: Each, maps: Mapping[str, MapSpec], depth: int = 0) -> Labels:
         """The labels within the items of a list that a map makes."""
         source = self.in_expression(each.items.text)
-        if each.map not in maps:
+        if each.map not in maps or depth > _MAX_MAP_DEPTH:
             return source
         state = self.with_values(("outer",), self.in_expression("item") or self.in_expression("body"))
         state = state.with_values(("group",), source) if each.by else state
-        return state.with_values(("item",), source).in_map(each.map, maps)
+        return state.with_values(("item",), source).in_map(each.map, maps, depth)
 
     def _below(self, keys: Keys) -> Iterator[tuple[Keys, str]]:
         """The labels within the value at a path."""

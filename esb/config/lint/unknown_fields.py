@@ -125,20 +125,23 @@ class FieldAccessChecker:
 
     def fields_of_map(self, name: str, *, is_list: bool = False) -> KnownFields | None:
         """The known fields of a body that this map has built, or of a list of such items."""
-        shape = self._shape_of_map(name, ())
+        shape = self._shape_of_map(name, {})
         return KnownFields(f"map {name}", Shape(items=shape) if is_list else shape) if shape.known else None
 
-    def _shape_of_map(self, name: str, through: tuple[str, ...]) -> Shape:
-        """The shape of a map's result. Nothing is known of an object into which other fields are copied."""
-        if name not in self._maps or name in through:
-            return UNKNOWN_SHAPE
+    def _shape_of_map(self, name: str, seen: dict[str, Shape]) -> Shape:
+        """The shape of a map's result. Nothing is known of a map within itself, or of an object into which other fields
+        are copied."""
+        if name not in self._maps or name in seen:
+            return seen.get(name, UNKNOWN_SHAPE)
+        seen[name] = UNKNOWN_SHAPE
         shape, entries = Shape(closed=True), self._maps[name].entries
         for entry in (entry for entry in entries if entry.role == "field"):
-            shape = shape.with_field(entry.path, self._shape_of_value(entry.value, (*through, name)))
+            shape = shape.with_field(entry.path, self._shape_of_value(entry.value, seen))
             if not self._may_be_left_out(entry.value):
                 shape = shape.with_required(entry.path)
         for entry in sorted((entry for entry in entries if entry.role == "copy"), key=lambda entry: -len(entry.path)):
             shape = shape.with_field(entry.path, UNKNOWN_SHAPE)
+        seen[name] = shape
         return shape
 
     def _may_be_left_out(self, value: Computed | Fixed | Each) -> bool:
@@ -149,9 +152,9 @@ class FieldAccessChecker:
             "optional" in value.text or "?" in value.text or (program is not None and program.type == "optional_type")
         )
 
-    def _shape_of_value(self, value: Computed | Fixed | Each, through: tuple[str, ...]) -> Shape:
+    def _shape_of_value(self, value: Computed | Fixed | Each, seen: dict[str, Shape]) -> Shape:
         if isinstance(value, Each):
-            items = self._shape_of_map(value.map, through)
+            items = self._shape_of_map(value.map, seen)
             return Shape(items=items) if items.known else UNKNOWN_SHAPE
         program = self._expressions.parse_expression(value.text, "item") if isinstance(value, Computed) else None
         return UNKNOWN_SHAPE if program is None or program.type not in _CERTAIN_TYPES else Shape(type=program.type)

@@ -54,6 +54,13 @@ def warned(folder: Path, steps: str = CHECKED, target: str = PLAIN, to: str = '"
     return [item.message.split(" gets ")[1].removesuffix(" without TLS") for item in problems if item.code == "W680"]
 
 
+def test_a_field_is_followed_at_once_through_many_maps_that_each_use_the_next_twice(tmp_path: Path) -> None:
+    uses = "a = {{ each = '{0}', map = 'n{1}' }}\nb = {{ each = '{0}', map = 'n{1}' }}\n"
+    maps = "".join(f"[map.n{at}]\n{uses.format('[item]' if at else 'body.lines', at + 1)}" for at in range(40))
+    [fields] = warned(tmp_path, f'{CHECKED}, {{ map = "n0" }}, {WRITE}', more=f"{maps}[map.n40]\nwho = 'item.owner'")
+    assert OWNER in fields
+
+
 LOGIN = '\npassword = "secret:field-key"'
 AWS = '\naccess_key = "secret:field-key"\nsecret_key = "secret:field-key"\nendpoint = "http%s://a.example.org"'
 SOAP = 'soap = "contracts/orders.wsdl"\noperation = "PlaceOrder"'
