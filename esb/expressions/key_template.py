@@ -16,7 +16,7 @@ from esb.expressions.templates import TemplateProgram
 from esb.expressions.values import Optional
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text
-from esb.message.value_rules import has_no_value, key_of
+from esb.message.value_rules import TRUTH_KEYS, has_no_value, key_of
 
 MAX_REMEMBERED_KEYS: Final = 4096
 """In format 1, two spellings of a key are noticed when no more keys than this lie between them."""
@@ -189,12 +189,12 @@ class KeyTemplate:
 def _is_own_key(value: Any) -> bool:
     """Whether both formats certainly have the text of a value as its key. Most keys need no more work."""
     if type(value) is str:
-        return value.isdigit() or (value[:1].isalpha() and not value[-1].isspace())
+        return value.isdigit() or (value[:1].isalpha() and not value[-1].isspace() and value not in TRUTH_KEYS)
     return type(value) is int
 
 
 def _is_empty(value: Any) -> bool:
-    return not key_of(value) if type(value) is list else has_no_value(value)
+    return not key_of(value) if type(value) in (list, dict) else has_no_value(value)
 
 
 def _flatten(items: list[Any]) -> list[Any]:

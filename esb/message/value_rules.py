@@ -18,21 +18,30 @@ _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(
 _MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
 """Python would drop these digits, and two times would get one key."""
-_TRUTH_KEYS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
+TRUTH_KEYS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
 _MAX_KEY_EXPONENT: Final = 1000
 _MAX_USUAL_DECIMALS: Final = 6
 
 
 def has_no_value(value: Any) -> bool:
-    """Whether a value is null, nil, empty or blank. An XML element that has its data in attributes has a value."""
+    """Whether a value is null, nil, empty or blank. An XML element that has its data in attributes has a value,
+    also when its end tag is on the next line."""
     if type(value) is str:
         return not value.strip()
     if type(value) is dict:
-        if TEXT_KEY in value:
+        if TEXT_KEY in value and TEXT_KEY in (value := _without_layout(value)):
             return element_text(value) is not value and has_no_value(value[TEXT_KEY])
         first = next(iter(value), "@xml")
         return str(first)[:2] == "@x" and all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
     return value is None or (type(value) is list and not value)
+
+
+def _without_layout(element: Any) -> Any:
+    """An XML element without a text that is only the line break before its end tag."""
+    text = element.get(TEXT_KEY) if type(element) is dict else None
+    if type(text) is not str or "\n" not in text or not text.isspace() or "#mixed" in element:
+        return element
+    return {key: value for key, value in element.items() if key != TEXT_KEY}
 
 
 def key_of(value: Any, decimal_mark: str = "") -> str:
@@ -81,7 +90,7 @@ def with_keys(tree: Any, decimal_mark: str = "") -> Any:
 
 def _key_of_text(text: str, decimal_mark: str) -> str:
     if text.isdigit() or text[:1].isalpha():
-        return _TRUTH_KEYS.get(text, text)
+        return TRUTH_KEYS.get(text, text)
     if len(text) > 10 and (moment := as_day_or_time(text)) is not None and not _NANOSECONDS.search(text):
         if not isinstance(moment, datetime):
             return moment.isoformat()
@@ -117,7 +126,7 @@ def _key_of_tree(value: Any, decimal_mark: str) -> str:
 
 def _keys_in(value: Any, decimal_mark: str) -> Any:
     """A list of one has the key of its item, since XML cannot tell them apart. Attributes of a text do not count."""
-    value = element_text(value)
+    value = element_text(_without_layout(value))
     if isinstance(value, (list, tuple)):
         keys = [_keys_in(item, decimal_mark) for item in value]
         return keys[0] if len(keys) == 1 else keys if any(keys) else ""

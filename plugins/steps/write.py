@@ -115,7 +115,7 @@ class Write:
     def _without_empty(self, tree: Any, memory: Any) -> Any:
         """The root element of XML and the rows of JSON Lines stay, also when they are empty."""
         is_named = "root" in self._options.codec_options or getattr(memory, "is_part", False)
-        has_root = (self.format == "xml" and not is_named) or (self.format == "jsonl" and tree == {"rows": []})
+        has_root = (self.format == "xml" and not is_named) or (self.format == "jsonl" and _has_rows(tree))
         if has_root and isinstance(tree, Mapping) and len(tree) == 1:
             return {name: _without_empty(value) for name, value in tree.items()}
         return _without_empty(tree)
@@ -131,6 +131,10 @@ class Write:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format
         that it writes differ from the format that was read."""
         return self._keeps is None or self._keeps(read)
+
+
+def _has_rows(tree: Any) -> bool:
+    return isinstance(tree, Mapping) and isinstance(tree.get("rows"), (list, tuple))
 
 
 def _without_empty(tree: Any) -> Any:

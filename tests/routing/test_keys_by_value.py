@@ -154,6 +154,21 @@ async def test_all_spellings_of_no_value_have_one_effect(name: str) -> None:
     assert await effects(USERS[name], NO_VALUES) == [USERS[name].no_value] * len(NO_VALUES)
 
 
+@pytest.mark.parametrize("name", ["order_by", "business key"])
+async def test_all_spellings_of_true_and_false_are_one_key_each(name: str) -> None:
+    found = await effects(USERS[name], ["false", '"False"', '"FALSE"', "true", '"true"', '"True"', '"TRUE"'])
+    assert found == ["false"] * 3 + ["true"] * 4
+
+
+async def test_an_element_that_would_give_the_empty_key_is_refused() -> None:
+    assert await effects(USERS["once"], ['{"@value": ""}']) == ["refused"]
+
+
+async def test_an_element_with_its_data_in_attributes_has_one_key_in_any_layout() -> None:
+    one, other = await effects(USERS["order_by"], ['{"@value": "7"}', '{"@value": "7", "#text": "\\n "}'])
+    assert one == other != ""
+
+
 async def test_a_placeholder_with_a_default_may_be_empty_in_a_key_of_several() -> None:
     user = User("repeat", None, route="""once = '{body.n}-{default(body.k, "")}'""")
     assert await effects(user, [None, "null"]) == [1]

@@ -13,7 +13,6 @@ from esb_plugins.formats.xml.written_names import format_declaration
 from esb import EncodeError
 
 _SCHEMA: Final = "http://www.w3.org/2001/XMLSchema"
-_ENVELOPE_1_1: Final = "http://schemas.xmlsoap.org/soap/envelope/"
 _ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
 _USUAL_PREFIXES: Final = {"xs": _SCHEMA, "xsd": _SCHEMA}
 """Only for the values that are certainly names."""
@@ -95,8 +94,8 @@ class _Prefixes:
             self._use(value, ".@xsi:type", is_name=key == f"{XSI} type")
 
     def _text(self, text: str) -> None:
-        element = self._path[-1]
-        self._use(text, "", is_name=element in ("faultcode", f"{_ENVELOPE_1_1} faultcode", f"{_ENVELOPE_1_2} Value"))
+        is_fault = [name.rpartition(" ")[2] for name in self._path[-2:]] == ["Fault", "faultcode"]
+        self._use(text, "", is_name=is_fault or self._path[-1] == f"{_ENVELOPE_1_2} Value")
 
     def _use(self, value: str, attribute: str, *, is_name: bool) -> None:
         if (found := _NAME.fullmatch(value)) and found[1] not in self._scope and not self.lacking.get(found[1]):

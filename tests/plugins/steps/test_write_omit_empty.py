@@ -28,6 +28,17 @@ async def test_xml_keeps_its_root_and_elements_with_attributes(body: str, wanted
     assert await written(body, '{ read = "xml" }, { write = "xml", omit_empty = true }') == [wanted.encode()]
 
 
+async def test_a_line_break_does_not_make_an_element_with_attributes_empty() -> None:
+    steps = '{ read = "xml" }, { write = "xml", omit_empty = true }'
+    [sent] = await written('<R><B id="7">\n  </B><C>\n</C></R>', steps)
+    assert sent.replace(b"\n", b"") in (b'<R><B id="7"/></R>', b'<R><B id="7">  </B></R>')
+
+
+async def test_empty_rows_of_json_lines_do_not_become_one_row() -> None:
+    steps = '{ read = "json" }, { write = "jsonl", omit_empty = true }'
+    assert await written('{"rows": [{"a": null}]}', steps) == await written('{"rows": []}', steps) == [b""]
+
+
 async def test_a_format_with_positions_refuses_the_option() -> None:
     with pytest.raises(ConfigError, match="holds the place"):
         await written(FULL, '{ read = "json" }, { write = "csv", omit_empty = true }')

@@ -63,8 +63,8 @@ def test_a_new_document_declares_the_prefix_of_a_value(field: str) -> None:
 
 @pytest.mark.parametrize("field", ["@xsi:type", "faultcode"])
 def test_a_name_with_an_unknown_prefix_is_refused(field: str) -> None:
-    with pytest.raises(EncodeError, match=r'body\.R\.P\..* has the prefix "u"'):
-        codec().encode({"R": {"P": {field: "u:Company"}}})
+    with pytest.raises(EncodeError, match=r'body\.R\.Fault\..* has the prefix "u"'):
+        codec().encode({"R": {"Fault": {field: "u:Company"}}})
 
 
 def test_another_text_with_a_colon_needs_no_prefix() -> None:
@@ -132,3 +132,17 @@ def test_convert_names_the_loss_of_the_order_of_siblings(capsys: pytest.CaptureF
 
     convert_document(b"<R><h/><l/><h/></R>", codec(), json_codec())
     assert '"h" stands between other elements' in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("end", ["/>", "></Line>", ">\n  </Line>"])
+async def test_a_single_line_with_its_data_in_attributes_is_an_item_in_any_layout(end: str) -> None:
+    steps = """{ read = "xml" }, { map = "m", each = 'body.R.Line' }, { write = "json" }"""
+    sent = await written(f'<R><Line sku="A"{end}</R>', steps, """[map.m]\nsku = 'item["@sku"]'""")
+    assert sent == [b'[{"sku":"A"}]']
+
+
+@pytest.mark.parametrize("version", [1, 2])
+async def test_a_faultcode_outside_of_soap_is_any_text(version: int) -> None:
+    steps = '{ read = "json" }, { write = "xml", root = "Device" }'
+    [sent] = await written('{"faultcode": "ERR:x12"}', steps, version=version)
+    assert sent.endswith(b"<Device><faultcode>ERR:x12</faultcode></Device>")
