@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 
+from msgspec.structs import replace
+
 from esb.expressions.suggestions import is_money
 from esb.expressions.syntax_tree import Call, Constant, Macro, Name, Select, Ternary, is_new
 from esb.expressions.values import TYPE_DESCRIPTIONS
@@ -107,8 +109,25 @@ def meaning_of_plus(left: Any, right: Any) -> Literal["numbers", "texts", "unkno
     return "texts" if "texts" in meanings else "numbers" if "numbers" in meanings else "unknown"
 
 
+def variable_type(value: Any, *, may_change: bool = False) -> str:
+    """The type of a variable that gets this value; in the place of "dyn" its meaning for `+`, if it has one."""
+    if value.type != "dyn" and not may_change:
+        return str(value.type)
+    return "dyn" if (meaning := _meaning(value)) == "unknown" else meaning
+
+
+def typed_variable(node: Name, kind: str) -> Name:
+    """A use of a variable with this `variable_type`."""
+    has_meaning = kind in ("numbers", "texts")
+    return replace(node, local=True, type="dyn", meaning=kind) if has_meaning else replace(node, local=True, type=kind)
+
+
 def _meaning(node: Any) -> str:
     match node:
+        case Name(type="dyn"):
+            return node.meaning
+        case Macro(name="reduce", arguments=(_, step)):
+            return _meaning(step)
         case Select(operand=Name(name="header")):
             return "unknown"
         case Macro(name="default", operand=first, arguments=(other,)) | Call(name="orValue", arguments=(first, other)):

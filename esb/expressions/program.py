@@ -16,6 +16,7 @@ from esb.expressions.fields_read import fields_of
 from esb.expressions.functions import Function
 from esb.expressions.invariants import ITEM_VARIABLES
 from esb.expressions.no_value import is_absent
+from esb.expressions.operator_types import variable_type
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
 from esb.expressions.syntax_tree import Finding, is_new
 from esb.expressions.value_comparisons import truth_of
@@ -185,7 +186,7 @@ class Program:
     @property
     def named_type(self) -> str:
         """The type of a named value that has this expression."""
-        return MATCHES if is_selection(self.tree) else self.type
+        return MATCHES if is_selection(self.tree) else variable_type(self.tree)
 
     def deciding_leaves(self, bits: int) -> tuple[LeafResult, ...]:
         """The leaves that decided an earlier value, read from its recorded bits (see `as_condition`)."""

@@ -77,6 +77,8 @@ class Name(Node, frozen=True, kw_only=True):
     rooted: bool = False
     local: bool = False
     named: bool = False
+    meaning: str = "unknown"
+    """What `+` does with a variable whose type is not known: see `meaning_of_plus`."""
 
 
 class Select(Node, frozen=True, kw_only=True):

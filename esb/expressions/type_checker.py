@@ -150,7 +150,7 @@ class TypeChecker:
     def _name(self, node: Name) -> Any:
         name = node.name
         if name in self._locals and not node.rooted:
-            return replace(node, local=True, type=self._locals[name])
+            return signatures.typed_variable(node, self._locals[name])
         if name in self._named:
             return self._named_value(node)
         for whole in self._candidates(name, node.rooted):
@@ -164,7 +164,8 @@ class TypeChecker:
 
     def _named_value(self, node: Name) -> Any:
         kind = self._named[node.name]
-        made = replace(node, local=True, named=True, type="list" if kind == MATCHES else kind, rules=self._rules)
+        made = replace(node, named=True, rules=self._rules)
+        made = signatures.typed_variable(made, "list" if kind == MATCHES else kind)
         span: dict[str, Any] = {"start": node.start, "end": node.end}
         return Index(operand=made, index=Selector(choice=None, **span), **span) if kind == MATCHES else made
 
@@ -419,7 +420,7 @@ class TypeChecker:
                 other = self.check(node.arguments[0])
                 return replace(made, arguments=(other,), type=operand.type if operand.type == other.type else "dyn")
             case "bind":
-                with self._bound({node.variables[0]: operand.type}, operand):
+                with self._bound({node.variables[0]: signatures.variable_type(operand)}, operand):
                     body = self.check(node.arguments[0])
                 return replace(made, arguments=(body,), type=body.type)
         return self._loop(made)
@@ -432,7 +433,10 @@ class TypeChecker:
             self.add_finding(node.operand, "E224", f"{node.name} goes over a list or a map, and {found}")
         start = (self.check(node.arguments[0]),) if node.name in FOLDS else ()
         self._loop_depth += 1
-        with self._bound(dict.fromkeys(node.variables, "dyn"), node.operand, *start):
+        types = dict.fromkeys(node.variables, "dyn")
+        if start:
+            types[node.variables[0]] = signatures.variable_type(start[0], may_change=True)
+        with self._bound(types, node.operand, *start):
             arguments = tuple(self.check(argument) for argument in node.arguments[len(start) :])
         self._loop_depth -= 1
         conditions = arguments if _LOOP_RESULTS[node.name] == "bool" or node.name == "filter" else arguments[:-1]

@@ -207,3 +207,10 @@ def test_the_paths_that_a_map_reads_lead_through_its_variables() -> None:
 def test_a_named_optional_leaves_its_entry_out_like_the_expression(project: Make) -> None:
     maps = """"let no" = 'optional(body.note)'\n"let id" = 'optional(body.id)'\na = '[no, id, {"no": no, "id": id}]'"""
     assert project(maps).send(ROWS) == {"a": ["R", {"id": "R"}]}
+
+
+def test_plus_knows_what_a_named_value_is(project: Make) -> None:
+    named = """"let net" = 'body.rows[*].n.sum()'\n"let tax" = 'net * body.rate'\n"let no" = 'default(body.no, "")'\n"""
+    made = project(named + "a = '[net + tax, net + body.rate, no + body.rate, body.rows.accumulate(s, r, 0, s + r.n)]'")
+    assert made.check() == ""
+    assert made.send({"rows": [{"n": "1"}, {"n": "4"}], "rate": "2", "no": "7"}) == {"a": [15, 7, "72", [1, 5]]}

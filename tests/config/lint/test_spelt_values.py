@@ -21,6 +21,8 @@ UNCLEAR = [
     'default(item.a, "0") + default(item.b, "0")',
     'header["a"] + item.b',
     "body.rows.map(r, r.a + r.b).sum()",
+    "body.rows.reduce(sum, r, item.a, sum + r.n)",
+    "cel.bind(net, item.a, net + item.c)",
 ]
 CLEAR = [
     'item.first + " " + item.last',
@@ -33,6 +35,9 @@ CLEAR = [
     "(item.a + item.b).map(x, x.n)",
     "item.a + [1]",
     "var.url + item.path",
+    "body.rows.reduce(sum, r, 0, sum + r.n) + item.a",
+    'body.rows.accumulate(all, r, "", all + r.n)',
+    "cel.bind(net, item.a * item.b, net + item.c)",
 ]
 VAR = '[var]\nurl = "https://erp.example/"\n'
 
