@@ -12,6 +12,7 @@ from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.macros import FOLDS
 from esb.expressions.syntax_tree import Macro, only_copies
+from esb.expressions.values import KeyedMap
 
 
 class Compiler(presence_codegen.Compiler, Protocol):
@@ -70,14 +71,14 @@ def _opt_map(compiler: Compiler, node: Macro) -> str:
     return result
 
 
-def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str]]:
-    """Returns the `for` line of the loop and the names of its variables."""
+def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str], str]:
+    """Returns the `for` line of the loop, the names of its variables, and the value that it walks."""
     if node.name in FOLDS:
         node = replace(node, variables=node.variables[1:], arguments=node.arguments[1:])
     names = {variable: compiler.new_name("v") for variable in node.variables}
     items_function = "loop_items" if len(names) == 1 else "loop_pairs"
     if node.name == "transformMap":
-        operand = compiler.value(node.operand)
+        operand = compiler.assign(compiler.value(node.operand), None)
     else:  # `all` of nothing is true, which a message without the list must not become
         use = {**repeated.loop_use(node), "only_copies": only_copies(node)}
         if node.name in FOLDS and not use["as_key"]:
@@ -88,14 +89,14 @@ def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str]]:
     item_names = repeated.item_origin(node.operand, repeated.known_origins(compiler))
     is_of_map = node.name == "transformMap" and item_names
     compiler.origins[names[node.variables[-1]]] = (*item_names[:-1], "") if is_of_map else item_names
-    return f"for {', '.join(names.values())} in {items}:", names
+    return f"for {', '.join(names.values())} in {items}:", names, operand
 
 
 def _searching_loop(compiler: Compiler, node: Macro) -> str:
     """`all` and `exists`: the loop stops at the item that decides. An error is raised only when no item decides."""
     result, error, held = compiler.new_name("r"), compiler.new_name("x"), compiler.new_name("r")
     every = node.name == "all"
-    head, names = _loop_head(compiler, node)
+    head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{result} = {every}")
     compiler.add_line(f"{error} = None")
     compiler.loop_depth += 1
@@ -122,7 +123,7 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
 def _folding_loop(compiler: Compiler, node: Macro) -> str:
     """`reduce` gives the last result, `accumulate` the result after each item."""
     so_far, results = compiler.new_name("v"), compiler.new_name("r")
-    head, names = _loop_head(compiler, node)
+    head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{so_far}, {results} = {compiler.value(node.arguments[0])}, []")
     compiler.loop_depth += 1
     with compiler.indented(head, block=True), compiler.bound({node.variables[0]: so_far, **names}):
@@ -136,7 +137,7 @@ def _folding_loop(compiler: Compiler, node: Macro) -> str:
 def _collecting_loop(compiler: Compiler, node: Macro) -> str:
     """`map`, `filter`, `exists_one`, `transformList`, `transformMap`, `transformMapEntry`."""
     result = compiler.new_name("r")
-    head, names = _loop_head(compiler, node)
+    head, names, operand = _loop_head(compiler, node)
     start = {"exists_one": "0", "transformMap": "{}", "transformMapEntry": "{}"}.get(node.name, "[]")
     compiler.add_line(f"{result} = {start}")
     compiler.loop_depth += 1
@@ -146,6 +147,8 @@ def _collecting_loop(compiler: Compiler, node: Macro) -> str:
                 compiler.add_line("continue")
         _collect_item(compiler, node, result, names)
     compiler.loop_depth -= 1
+    if node.name == "transformMap":
+        compiler.add_line(f"if type({operand}) is {compiler.constant(KeyedMap)}: {result} = {operand}.alike({result})")
     return f"({result} == 1)" if node.name == "exists_one" else result
 
 

@@ -345,6 +345,13 @@ class KeyedMap(dict[Any, Any]):
         self._names[key] = name = key if super().__contains__(name) else name
         self[name] = value
 
+    def alike(self, entries: dict[Any, Any]) -> KeyedMap:
+        """A map of other values for some of these names."""
+        made = KeyedMap(self._decimal_mark)
+        made.update(entries)
+        made._names = {key: name for key, name in self._names.items() if name in entries}
+        return made
+
     def __missing__(self, name: Any) -> Any:
         if name not in self:
             raise KeyError(name)

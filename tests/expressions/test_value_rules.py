@@ -350,6 +350,12 @@ def test_a_list_is_searched_for_other_spellings(x, other):
     assert value("body.x in body.all", x=x, all=["7", other])
 
 
+@pytest.mark.parametrize("x", HUNDREDS)
+def test_the_totals_of_groups_are_found_by_any_spelling_of_their_keys(x):
+    totals = "body.keys.groupBy(k, k).transformMap(k, group, size(group) > 1, size(group))"
+    assert value(f"body.keys.map(k, default({totals}[k], 0))", keys=[x, "100", 7]) == [2, 2, 0]
+
+
 PAGE = (ROOT / "docs" / "reference" / "values.md").read_text()
 
 
