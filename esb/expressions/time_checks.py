@@ -41,7 +41,7 @@ class TimeChecks:
     """The checks for one bus."""
 
     def __init__(self, zone: tzinfo, format: ConfigFormat, holidays: Holidays, known: Mapping[str, Function]) -> None:
-        """`known` are all functions. Those of plugins have no types, and may have the name of another one."""
+        """`known` are all functions. A function of a plugin has no types, and may replace another one."""
         self._zone = zone
         self._format = format
         self._holidays = holidays

@@ -15,7 +15,19 @@ from esb.expressions.format_rules import Rule
 from esb.expressions.no_value import NoValue, has_no_text
 from esb.expressions.operator_types import is_cel_arithmetic, is_double_literal, is_text_cast, meaning_of_plus
 from esb.expressions.spellings import truth_in
-from esb.expressions.syntax_tree import Call, Constant, Index, ListLiteral, Logic, Macro, Name, Select, Ternary, is_new
+from esb.expressions.syntax_tree import (
+    Call,
+    Constant,
+    Index,
+    ListLiteral,
+    Logic,
+    Macro,
+    Name,
+    Select,
+    Ternary,
+    is_new,
+    path_of,
+)
 from esb.expressions.value_comparisons import Comparison
 from esb.expressions.values import CalendarDuration
 from esb.message.element_text import operand_text
@@ -215,7 +227,8 @@ def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool
     if value[0].isalpha():
         is_other = f"{other} not in {one}" + (f" and {one}.strip()" if raises else "")
         return f"type({one}) is str and ({is_other} or {one} == {other})"
-    return f"type({one}) is str and ({one} == {other}{f' or {one}.isdigit()' if value.isdigit() else ''})"
+    is_other = (f" or {one}.isdigit()" if value.isdigit() else "") + ("" if raises else f" or not {one}")
+    return f"type({one}) is str and ({one} == {other}{is_other})"
 
 
 def _order(compiler: Compiler, node: Call) -> str:
@@ -263,6 +276,8 @@ def _in(compiler: Compiler, node: Call) -> str:
     listed = operands.read(container, lambda: repeated.listed(compiler, container, kind="in", as_key=as_key))
     repeated.refuse_several(compiler, container, name)
     comparison_codegen.refuse_repeated(compiler, item, name, listed)
+    if path_of(container) == "header" and isinstance(item, Constant) and type(item.value) is str:
+        return f"({name} in {listed})"
     return compiler.assign(f"{function}({compiler.scope}, {name}, {listed}, {compiler.meter()})", node)
 
 

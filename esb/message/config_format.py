@@ -67,17 +67,14 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "keys of messages": Difference(
         "Keys and tables",
         '`once`, `order_by`, `partition_by`, `gather`, `resequence`, `keys` or `by` of 100, 100.0 and `" 100"`',
-        "three keys",
-        "one key",
+        "three keys; a repeat of a `once` key with 100.0 for 100 in its content is a conflict",
+        "one key; such a repeat is a duplicate",
     ),
     "no value in keys": Difference(
         "Keys and tables",
         "an empty or blank key of `once`, `gather`, `resequence` or `answers`; an absent key of `order_by` or `keys`",
         "the empty key is used; the absent one is refused",
         "the empty key is refused; the absent one counts as empty",
-    ),
-    "repeated content": Difference(
-        "Keys and tables", "a message with a known `once` key has 100.0 for 100", "a conflict", "a duplicate"
     ),
     "keys of tables": Difference(
         "Keys and tables", '`lookup` or `translate` of the text `"1.50"`, for the code `1.5`', "not found", "found"

@@ -387,7 +387,7 @@ def _copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place:
 
 
 def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
-    """The object at a path. Those on the way are copied, since an earlier field may have taken them from the
+    """The object at a path. Its parents are copied, since an earlier field may have taken them from the
     message."""
     for key in path:
         inner = tree.get(key, {})

@@ -27,7 +27,7 @@ _NEAREST: Final = {"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"}
 
 
 class Fault(NamedTuple):
-    """What is wrong with a format, and what would be right."""
+    """The fault of a format, and a hint to the right one."""
 
     message: str
     hint: str
