@@ -33,10 +33,10 @@ def call_converted(
         call: Callable[..., Any] = function.call_in_scope or function.call
         try:
             return call(*before, *converted)
-        except (TypeMismatch, UnreadableValue) as second:
+        except ExpressionError as second:
             error = second
     place = error.argument if isinstance(error, TypeMismatch) else 0
-    if isinstance(error, (TypeMismatch, UnreadableValue)) and place < len(arguments):
+    if error.code in (TypeMismatch.code, UnreadableValue.code) and place < len(arguments):
         value = arguments[place]
         if type(value) is not list and has_no_value(operand_text(value)):
             raise NoValue(place)

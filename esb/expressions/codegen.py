@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from datetime import date
 from decimal import Decimal
 from typing import Any, Final
 
@@ -51,7 +52,7 @@ from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import NONE, DoubleLiteral, Optional
 from esb.message.element_text import TEXT_KEY, operand_text
 from esb.message.positions import is_position
-from esb.message.value_rules import has_no_value
+from esb.message.value_rules import has_no_value, key_of
 
 CODE_FILE_NAME: Final = "<expression>"
 NEVER_ABSORBED: Final = (BudgetExceeded, StepTimeout, MemoryError)
@@ -76,6 +77,8 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "ExpressionError": ExpressionError,
     "NoValue": NoValue,
     "len": len,
+    "key_of": key_of,
+    "NAMED_BY_KEY": frozenset((Decimal, float, date)),
     "ALWAYS_FILLED": frozenset((int, Decimal, bool)),
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
@@ -406,11 +409,18 @@ class ExpressionCompiler:
 
     def _map(self, node: MapLiteral) -> str:
         keys = [key.value for key, _ in node.entries if isinstance(key, Constant) and type(key.value) is str]
-        pairs = [(self.scalar(key), self.atom(value)) for key, value in node.entries]
+        pairs = [(self._entry_key(key), self.atom(value)) for key, value in node.entries]
         if len(set(keys)) == len(node.entries) and not node.optional:
             return f"{{{', '.join(f'{key}: {value}' for key, value in pairs)}}}"
         entries = "".join(f"({key}, {value}), " for key, value in pairs)
         return self.assign(f"build_map(({entries}), {self.constant(frozenset(node.optional))})", node)
+
+    def _entry_key(self, node: Any) -> str:
+        """In format 2 a fraction or a day of the message names an entry by its key."""
+        name = self.scalar(node)
+        if not is_new(node) or node.type not in ("dyn", "decimal", "day"):
+            return name
+        return self.assign(f"key_of({name}) if type({name}) in NAMED_BY_KEY else {name}", node)
 
     def _call(self, node: Call) -> str:
         if node.name in CEL_FUNCTIONS:

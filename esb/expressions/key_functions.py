@@ -116,7 +116,7 @@ def _group_by_key(pairs: Sequence[Any], mark: str) -> KeyedMap:
     for value, item in pairs:
         if (items := by_key.get(key := key_of(value, mark))) is None:
             items = by_key[key] = []
-            groups.add(key, key if type(value) is date else _group_name(value), items)
+            groups.add(key, key if isinstance(value, (date, Decimal, float)) else _group_name(value), items)
         items.append(item)
     return groups
 

@@ -27,7 +27,7 @@ from esb.expressions.spellings import (
 )
 from esb.expressions.tree_access import KeyAbsent, unwrap_optional
 from esb.message.element_text import element_text, operand_text
-from esb.message.value_rules import has_no_value, key_of
+from esb.message.value_rules import has_no_value, key_of, usual_spellings
 
 Comparison = Callable[[Any, Any, Any, Any], bool]
 """Takes the scope, two values, and the meter."""
@@ -148,6 +148,8 @@ def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
         return key
     if (plain := key_of(key, mark_of_scope(scope))) in owner:
         return plain
+    if (spelt := next((text for text in usual_spellings(plain) if text in owner), None)) is not None:
+        return spelt
     is_number_text = type(key) is str and key_of(number := number_in(scope, key)) == key_of(key) != ""
     return number if is_number_text and find(owner, number) is not ABSENT else key
 

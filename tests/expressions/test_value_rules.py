@@ -96,6 +96,7 @@ def test_a_number_is_its_value_in_every_spelling(text, result):
         ('default(body.x, body.y, body.x, "d")', "d"),
         ('default(body.x.y, "d")', "d"),
         ("default(decimal(body.x), 7)", 7),
+        ("default(iban(body.x), 7)", 7),
         ("default(body.x * 2, 7)", 7),
         ('default(plainDate(body.x, "%d.%m.%Y"), 7)', 7),
         ("optional(body.x)", NONE),
@@ -169,6 +170,8 @@ def test_a_name_beside_its_other_spelling_is_a_mistake_and_not_an_absent_field(t
         ('body.a.startsWith("1") && body.b.upper() == ""', {"a": 10115, "b": None}, True),
         ('body.a - body.b == duration("48h")', {"a": "2026-03-30", "b": "2026-03-28"}, True),
         ("left(body.a, body.b) + body.c.substring(body.b)", {"a": "007", "b": "2.00", "c": "  x "}, "00x "),
+        ('{"1.50": "a"}[body.a] + {body.a: "b"}["1.5"]', {"a": Decimal("1.500")}, "ab"),
+        ("body.a.groupBy(x, x).keys()", {"a": [Decimal("1.50"), "1.5", 2]}, ["1.5", 2]),
         ("7 / 2 + [7].map(n, n / 2)[0]", {}, 6),
     ],
 )
