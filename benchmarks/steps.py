@@ -148,7 +148,7 @@ LINES: Mapping[str, Line] = {
     "xslt": Line("{ xslt = 'maps/order.xsl' }", "", "", bare=lambda: parsed(etree.XSLT(etree.XML(SHEET)))),
 }
 FORMAT = int(os.environ.get("FORMAT", "2"))
-CONFIG = """[bus]
+SECTIONS = """[bus]
 name = "steps"
 plugins = "adapters"
 [defaults]
@@ -176,6 +176,7 @@ lines = { each = 'body.Order.Lines.Line', map = "line" }
 sku = 'item.Sku'
 qty = 'int(item.Qty)'
 """
+CONFIG = f"esb = {FORMAT}\n{SECTIONS}"
 ROUTE = """[route.{name}]
 from = {{ memory = "{name}" }}
 do = [{do}]
@@ -334,7 +335,7 @@ async def main() -> bool:
         return hl7_groups()
     print(f"Python {platform.python_version()}, {os.cpu_count()} cores, format {FORMAT}, {len(order(1))} bytes")
     with tempfile.TemporaryDirectory(prefix="esb-steps-") as folder:
-        file = write_config(Path(folder), f"esb = {FORMAT}\n{CONFIG}{routes()}", FILES | new_keys())
+        file = write_config(Path(folder), CONFIG + routes(), FILES | new_keys())
         registry = load_plugins(file.parent / "adapters")
         costs = await stateless(file, registry)
         for name, found in sorted(costs.items(), key=lambda item: -item[1].whole):

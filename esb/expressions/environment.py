@@ -65,7 +65,7 @@ class Environment:
         secrets: Secrets | None = None,
         holidays: Holidays = no_holidays,
     ) -> None:
-        is_of_messages = variables is None or not variables.isdisjoint(VARIABLES)
+        is_of_messages = variables is None or not VARIABLES.isdisjoint(variables)
         self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
         self.budget: Final = budget
         self.zone: Final = zone

@@ -87,7 +87,7 @@ class TypeChecker:
     def add_named_values(self, types: Mapping[str, str]) -> None:
         """Adds the variables that a map has named, with their types."""
         self._named = types
-        self._variables = self._variables.union(types)
+        self._variables = frozenset(self._variables).union(types)
 
     def add_finding(self, node: Any, code: str, message: str, hint: str = "") -> None:
         """Adds a finding at a node. A code that begins with W makes it a warning."""

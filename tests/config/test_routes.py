@@ -406,7 +406,7 @@ MAPS = {
     "currency = 'EUR'": ("8:13 E221", 'for the text write { text = "EUR" }'),
     "x = 'body.a +'": ("8:14 E220", ""),
     "x = [1]": ("8:5 E174", "write CEL in quotes, a number, true or false"),
-    "x = { text = 5 }": ("8:5 E174", 'write { text = "EUR" } or { each = CEL, map = "NAME" }'),
+    "x = { text = 5 }": ("8:5 E174", 'write { text = "EUR" }, in quotes'),
     "x = { each = 'body.l', map = 'lin' }": ("8:31 E207", 'no map named "lin"; did you mean "line"?'),
     "x = { each = 'bdy.l', map = 'line' }": ("8:15 E221", 'did you mean "body"?'),
     "x.y.z = 'bdy'": ("8:10 E221", 'did you mean "body"?'),

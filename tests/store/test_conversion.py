@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -83,7 +84,8 @@ def files(folder: Path) -> dict[str, bytes]:
 
 
 def readable(folder: Path) -> Iterator[str]:
-    return (name for name, content in files(folder).items() if b"jane" in content.lower())
+    """The search index has the values in lower case. Four letters in any case would occur in random bytes too often."""
+    return (name for name, content in files(folder).items() if re.search(rb"Jane|jane[-. ?]", content))
 
 
 async def convert_chunks(store: Store, count: int) -> row_conversion.Position:

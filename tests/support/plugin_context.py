@@ -26,7 +26,7 @@ class FakeProgram:
 
     def __init__(self, text: str, evaluate: Callable[[Any], Any]) -> None:
         self.text = text
-        self.evaluate = evaluate
+        self.evaluate = self.truth = evaluate
 
 
 class FakeServices:
