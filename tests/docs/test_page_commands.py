@@ -84,6 +84,10 @@ def test_the_page_of_cloudevents(reader: Reader) -> None:
     walk(DOCS / "tasks" / "cloudevents.md", reader, {})
 
 
+def test_the_page_of_functions(reader: Reader) -> None:
+    walk(DOCS / "reference" / "functions.md", reader, {})
+
+
 def test_the_page_of_maps(reader: Reader) -> None:
     walk(DOCS / "reference" / "maps.md", reader, {})
 
