@@ -123,6 +123,7 @@ class SaxonProcess:
                 stdin=reads.fileno(),
                 stdout=writes.fileno(),
                 env=environment,
+                cwd="/",  # Saxon ends when its working folder is deleted
                 start_new_session=True,  # Ctrl-C is for the bus, which then finishes its messages
             )
 
