@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from datetime import date
 from types import TracebackType
 from typing import Any
 
@@ -240,6 +241,10 @@ class ErrorMapper:
             if values[at] is None:
                 holder = self._source(parts[at])
                 return self._error(f"{holder} is null: {operator} does not take it", parts[at].start, "M254", holder)
+        if operator in "+-" and isinstance(values[0], date) and isinstance(values[1], NUMBERS):
+            holder = self._source(parts[0])
+            message = f"{holder} is {describe_value(values[0])}; write addDays({holder}, n) for days"
+            return self._error(message, parts[0].start, "M254", holder)
         if operator == "in":
             message = f"{self._source(parts[1])} is {describe_value(values[1])}: in looks into lists and maps"
             if type(values[1]) is str:

@@ -102,6 +102,9 @@ def _check_point(scope: Any, text: str, *, is_thousands: bool) -> None:
     is_cell, is_converted = scope.has_cell(text), scope.has_cell(text.replace(".", ","))
     if is_cell != is_converted and is_converted == is_thousands:
         raise UnreadableValue(text, 'has a decimal point, but the file is read with a comma; write decimal(x, ".")')
+    if is_thousands and not is_cell and scope.refuses_foreign(text):
+        reason = 'is not from the file, and can have thousands or a fraction; write decimal(x, ".") or decimal(x, ",")'
+        raise UnreadableValue(text, reason)
 
 
 def _is_copied_thousands(scope: Any, text: str) -> bool:

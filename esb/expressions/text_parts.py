@@ -18,6 +18,7 @@ _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9][0-9.,]*")
 def pad_left(value: Any, width: Any, filler: Any = " ") -> str:
     """`padLeft(text, 6, "0")`: a longer text stays as it is. Zeros go behind the minus of a number."""
     text = text_argument(value, "padLeft")
+    text = text.strip() if filler == "0" else text
     padding = _padding(text, width, filler, "padLeft")
     if not padding.strip("0") and _NEGATIVE_NUMBER.fullmatch(text):
         return f"-{padding}{text[1:]}"

@@ -42,6 +42,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "false, by their letters",
         "true, as numbers",
     ),
+    "foreign thousands": Difference(
+        "Numbers",
+        'the text `1.075` of a lookup or of `var` as a number, beside a file with `decimal = ","`',
+        "1075",
+        'refused; write `decimal(x, ".")`',
+    ),
     "lists": Difference(
         "Numbers",
         "`sort`, `min`, `max` and `distinct` of texts that are numbers, days or empty",
@@ -67,7 +73,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "keys of messages": Difference(
         "Keys and tables",
         '`once`, `order_by`, `partition_by`, `gather`, `resequence`, `keys` or `by` of 100, 100.0 and `" 100"`',
-        "three keys; a repeat of a `once` key with 100.0 for 100 in its content is a conflict",
+        "three keys; a repeated `once` key with 100.0 for 100 in its JSON or its row is a conflict",
         "one key; such a repeat is a duplicate",
     ),
     "no value in keys": Difference(

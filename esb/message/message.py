@@ -12,7 +12,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.errors import MessageError
-from esb.message.cell_texts import numbers_in, texts_in
+from esb.message.cell_texts import grouped_numbers_in, numbers_in, texts_in
+from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import without_variables
 from esb.message.exchange import Exchange
 from esb.message.tree import levels_of
@@ -274,9 +275,11 @@ def _constant(value: Any, item: Any) -> Any:
 class MessageScope(dict[str, Any]):
     """The variables that an expression over one message can use. Rarely used ones are computed on first access."""
 
-    __slots__ = ("_cells", "_message", "_zone")
+    __slots__ = ("_cells", "_format", "_grouped", "_message", "_zone")
 
-    def __init__(self, message: Message, var: Mapping[str, Any], zone: ZoneInfo) -> None:
+    def __init__(
+        self, message: Message, var: Mapping[str, Any], zone: ZoneInfo, format: ConfigFormat | None = None
+    ) -> None:
         self["body"] = message.body if message.tree is None else message.tree
         self["raw"] = message.raw
         self["header"] = message.headers
@@ -285,6 +288,7 @@ class MessageScope(dict[str, Any]):
         self["var"] = var
         self._message = message
         self._zone = zone
+        self._format = format
 
     @property
     def format(self) -> str:
@@ -313,6 +317,18 @@ class MessageScope(dict[str, Any]):
         if not hasattr(self, "_cells"):
             self._cells = numbers_in(message.raw) if message.changed else texts_in(message.body)
         return text in self._cells
+
+    def refuses_foreign(self, text: str) -> bool:
+        """Whether a text such as 1.075 is not from the file, and so must not be read by its decimal comma.
+        Format 1 reads it so all the same, and notes that."""
+        message = self._message
+        if not hasattr(self, "_grouped"):
+            beside = repr((message.parent, dict(message.source), message.part and message.local))
+            self._grouped = grouped_numbers_in(message.raw.decode("latin-1") + beside)
+        if self._format is None or text.strip("+-") in self._grouped:
+            return False
+        self._format.note("foreign thousands", "decimal()")
+        return self._format.applies("foreign thousands")
 
     def mark_of_copy(self, text: str) -> str:
         """After a map: the decimal mark of the file, for a text that the map has copied from it unchanged. A large

@@ -29,6 +29,7 @@ from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.body_reads import Read
 from esb.expressions.key_template import KeyTemplate
+from esb.message.config_format import ConfigFormat
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
@@ -175,6 +176,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     hide: tuple[str, ...] = ()
     """The configured names of fields that are never shown."""
     namespaces: Mapping[str, str] = {}
+    format: ConfigFormat | None = None
     part_once: KeyTemplate | None = None
     """The idempotency key of each part, as the split makes it."""
     part_keys: Mapping[str, KeyTemplate] = {}
@@ -290,6 +292,7 @@ class RouteCompiler:
             blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
             config_hash=self._config.hash,
             namespaces=self._config.namespaces,
+            format=self._environment.format,
             targets=targets,
             is_ordered=any(one.order_by is not None for name, one in self._config.targets.items() if name in targets),
             taps=await self._compile_taps(spec),

@@ -305,7 +305,7 @@ class BusServices(Services):
         known, _, scope = self._scope
         if known is message and scope is not None:
             return scope
-        scope = MessageScope(message, self.config.var, self.zone)
+        scope = MessageScope(message, self.config.var, self.zone, self.format)
         if self.config.namespaces:
             scope["namespaces"] = self.config.namespaces
         self._scope = (message, None, scope)

@@ -70,16 +70,16 @@ class MapCompiler:
         self, entry: MapEntry, prefix: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None]
     ) -> Field:
         field = Field(entry.role, entry.path, f"{prefix}.{entry.label}")
-        value, compile = entry.value, self._environment.compile
+        value, compiled = entry.value, self._environment.compile
         if isinstance(value, Fixed):
             return replace(field, value=value.value)
         if isinstance(value, Computed):
-            program = compile(value.text, types)
+            program = compiled(value.text, types)
             source = item_origin(program.tree, {})
             maker = makers.get(source[0]) if source[1:] == (ONE_ITEM,) else None
             return replace(field, program=program.with_all_matches() if entry.role == "let" else program, maker=maker)
-        by = tuple(compile(key.text, {**types, **item_variables(is_grouped=False)}) for key in value.by)
+        by = tuple(compiled(key.text, {**types, **item_variables(is_grouped=False)}) for key in value.by)
         inner_types = {**types, **item_variables(is_grouped=bool(by))}
         inner = cache(partial(self._compile, value.map, inner_types, makers, is_for_items=True))
-        program = compile(value.items.text, types).with_all_matches(EVERY)
+        program = compiled(value.items.text, types).with_all_matches(EVERY)
         return replace(field, program=program, by=by, inner=inner, maker=inner)

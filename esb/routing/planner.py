@@ -89,11 +89,11 @@ def _worst_state(states: Sequence[tuple[MessageState, str] | None]) -> tuple[Mes
     return next((fate for fate in known if fate[0] in HELD_STATES), known[0] if known else None)
 
 
-def scope_of(var: Mapping[str, Any], zone: ZoneInfo, namespaces: Mapping[str, str], message: Message) -> MessageScope:
+def scope_of(var: Mapping[str, Any], zone: ZoneInfo, route: CompiledRoute, message: Message) -> MessageScope:
     """The variables of expressions over this message."""
-    scope = MessageScope(message, var, zone)
-    if namespaces:
-        scope["namespaces"] = namespaces
+    scope = MessageScope(message, var, zone, route.format)
+    if route.namespaces:
+        scope["namespaces"] = route.namespaces
     return scope
 
 
@@ -141,7 +141,7 @@ class Planner:
         self.route = route
         self.spec = route.spec
         # No bound method: a planner that refers to itself is freed by the garbage collector, which blocks the loop.
-        self.scope = partial(scope_of, var, zone, route.namespaces)
+        self.scope = partial(scope_of, var, zone, route)
         self._routes = routes
         self._group = group
         self.listener: PlanListener | None = None  # for plans that are made without a listener of their own

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import Config, Place
@@ -72,6 +73,9 @@ class FormatNotes:
         is_known = any((known.difference, known.text) == (note.difference, note.text) for known in self._notes)
         if config.format > 1 or is_known or len(self._notes) >= MAX_NOTES:
             return
+        route = config.routes.get(note.route)
+        if route is not None and route.once is not None and note.text in route.once:
+            note = replace(note, uid="")  # the message gets its id from this key
         self._notes[note] = _locate(note, config, _list_lines(config))
         if (problem := self._first_not_waived(note)) is not None:
             extra = {"route": note.route, "message_id": note.uid, "event": "format.differs", "code": problem.code}

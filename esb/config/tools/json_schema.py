@@ -312,7 +312,7 @@ def type_schema(kind: Any) -> Schema:
     if isinstance(origin, type) and issubclass(origin, Mapping):
         value = type_schema(inner[1])
         if inner[1] is units.Expression:
-            value = {"anyOf": [value, _closed_object({"text": _TEXT}, ["text"])]}
+            value = {"anyOf": [value, {**_closed_object({"text": _TEXT}, []), "minProperties": 1}]}
         return {"type": "object", "additionalProperties": value}
     if isinstance(kind, type) and issubclass(kind, Struct):
         return _struct_schema(kind)
