@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.errors import MissingField
+from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.program import Program
 from esb.expressions.spellings import mark_of_scope
@@ -104,6 +104,16 @@ class KeyTemplate:
             return FilledKey(key, None if written == key else written, True)
         self._watch(written, key)
         return FilledKey(written, None if written == key else key)
+
+    def fill_text(self, scope: Mapping[str, Any], *, required: bool) -> str:
+        """Like `fill`, as one text. A word or a whole number is its own key."""
+        if self._is_single:
+            try:
+                if _is_own_key(value := self._programs[0].evaluate(scope)):
+                    return str(value)
+            except MessageError:
+                pass  # `fill` knows which errors count
+        return self.fill(scope, required=required).as_text()
 
     def fill_items(self, scope: Mapping[str, Any]) -> str | list[str] | None:
         """The key, or that of each item of a list. In format 2 no value gives None, and is left out of a list."""

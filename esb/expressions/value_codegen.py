@@ -252,7 +252,7 @@ def _order(compiler: Compiler, node: Call) -> str:
         )
     tests, quick = [], []
     for side, name in ((left, one), (right, other)):
-        if is_double_literal(side) and type(side.value) is float:
+        if _is_fraction(side):
             name = f"{name}.digits"
         elif not (isinstance(side, Constant) and side.type in ("int", "decimal")):
             tests.append(f"(type({name}) is int or type({name}) is Decimal)")
@@ -312,6 +312,8 @@ def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -
     meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"
     new = arithmetic.CALCULATIONS[operator] if meaning == "numbers" else _OTHER_PLUS[meaning]
     if is_new(node) or any(map(_may_have_calendar_days, node.arguments)):
+        sides = zip((left, right), node.arguments, strict=True)
+        left, right = (f"{name}.digits" if _is_fraction(side) else name for name, side in sides)
         general = f"{compiler.constant(new)}({compiler.scope}, {left}, {right})"
         return _with_quick_ints(operator, left, right, general) if meaning == "numbers" else general
     left, right = (
@@ -340,6 +342,10 @@ def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:
 
 def _beside_fraction(compiler: Compiler, name: str, other: Any) -> str:
     """A price of 100 is multiplied by 1.19 as 100.0 is."""
-    if not (is_double_literal(other) and type(other.value) is float and name.isidentifier()):
+    if not (_is_fraction(other) and name.isidentifier()):
         return name
     return compiler.assign(f"Decimal({name}) if type({name}) is int else {name}", None)
+
+
+def _is_fraction(node: Any) -> bool:
+    return is_double_literal(node) and type(node.value) is float

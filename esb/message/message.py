@@ -32,7 +32,7 @@ class CaselessHeaders(dict[str, str]):
         raise KeyError(name)
 
     def __contains__(self, name: object) -> bool:
-        return _has_key(self, name) or (type(name) is str and _has_key(self, name.lower()))
+        return _has_key(self, name) or (type(name) is str and not name.islower() and _has_key(self, name.lower()))
 
     def get(self, name: str, default: Any = None, /) -> Any:
         found = _get(self, name)

@@ -82,6 +82,7 @@ class ScopedProgram:
     def __init__(self, program: Compiled, services: BusServices) -> None:
         self.text = program.text
         self.program = program
+        self._truth = program.evaluate if program.type == "bool" else program.truth
         self._services = services
 
     def evaluate(self, given: Message | Mapping[str, Any], /) -> Any:
@@ -90,7 +91,7 @@ class ScopedProgram:
 
     def truth(self, given: Message | Mapping[str, Any], /) -> Any:
         if isinstance(given, Message):
-            return self.program.truth(self._services.scope(given))
+            return self._truth(self._services.scope(given))
         return self._condition.truth(given)
 
     @cached_property
@@ -122,7 +123,7 @@ class ScopedText:
         return fill_masked(self._program, scope, given, mask)
 
     def key(self, message: Message, /, *, required: bool = True) -> str:
-        return self._key.fill(self._services.scope(message), required=required).as_text()
+        return self._key.fill_text(self._services.scope(message), required=required)
 
     def lookup_keys(self, message: Message, /) -> Sequence[Any]:
         return self._key.fill_for_lookup(self._services.scope(message))

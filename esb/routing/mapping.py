@@ -199,7 +199,7 @@ class CompiledMap:
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
         for parents, name, field in self._taken_whole:
-            owner = _object_at(tree, parents)
+            owner = _object_at(tree, parents) if parents else tree
             value = owner.get(name)
             if type(value) is not dict and type(value) is not list:
                 continue
