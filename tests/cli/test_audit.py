@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from support.command_bus import CommandBus
-from support.releases import RELEASE_ARCHIVES, unpack_stores
+from support.releases import ARCHIVES_WITHOUT_CHAIN, unpack_stores
 from support.store_builders import accept, opened
 from support.waiting import block_until
 
@@ -203,7 +203,7 @@ def test_records_of_an_earlier_release_stay_and_join_the_chain(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("archive", RELEASE_ARCHIVES, ids=lambda archive: archive.name)
+@pytest.mark.parametrize("archive", ARCHIVES_WITHOUT_CHAIN, ids=lambda archive: archive.name)
 def test_the_journals_that_a_release_has_written_stay_also_of_a_former_worker(
     bus: CommandBus, tmp_path: Path, archive: Path
 ) -> None:
