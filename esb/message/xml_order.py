@@ -10,7 +10,6 @@ import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable
 from typing import Any, Final
-from xml.parsers import expat
 
 from msgspec import Struct
 
@@ -35,6 +34,8 @@ class ElementOrder:
         """The document in order. Elements that the schema lacks come last in their parent, and elements within a text
         stay. `declared_as` is the tag of the root's declaration, if that is not its own. Raises EncodeError for an
         unknown root and when the order is unclear, and DecodeError."""
+        from xml.parsers import expat
+
         try:
             encoding = _encoding_of(document)
             sorter = _Sorter(self._contents, document.decode(encoding).encode(), declared_as)
@@ -58,6 +59,8 @@ class _Sorter:
     """Sorts one document. The children of an element are moved at its end, which changes no offset outside of it."""
 
     def __init__(self, contents: SchemaContents, document: bytes, declared_as: str) -> None:
+        from xml.parsers import expat
+
         self.has_moved = False
         self._contents = contents
         self._document = document

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from typing import Final
-from xml.parsers import expat
 
 from esb_plugins.formats.xml.tree_keys import XSI
 from esb_plugins.formats.xml.written_names import format_declaration
@@ -74,6 +73,8 @@ class _Prefixes:
         self._scope: list[str | None] = ["xml"]
         self._path: list[str] = []
         if root:
+            from xml.parsers import expat
+
             parser = expat.ParserCreate(namespace_separator=" ")
             parser.buffer_text = True
             parser.StartNamespaceDeclHandler, parser.EndNamespaceDeclHandler = self._declare, self._scope.remove
