@@ -21,7 +21,7 @@ from msgspec import structs
 from esb.cli.config_files import load_config, load_config_plugins
 from esb.cli.options import config_option, headers_option, parse_headers
 from esb.cli.output import CommandError
-from esb.cli.terminal import print_document, print_json, print_text
+from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
 from esb.config.locations import find_config, read_format_and_zone
 from esb.config.model import BusSettings, Config, Defaults
@@ -208,7 +208,7 @@ def convert_document(body: bytes, source: Codec, target: Codec) -> bytes:
         return target.encode(decoded.tree, decoded.memory)
     if name := getattr(decoded.memory, "interleaved", ""):
         hint = "--from-opt mode=jsonml keeps it, and --from-opt lossy=order accepts that"
-        click.echo(f'"{name:.80}" stands between other elements, and that order is lost; {hint}', err=True)
+        print_line(f'"{name:.80}" stands between other elements, and that order is lost; {hint}', err=True)
     shapes = list(_candidate_trees(decoded.tree, source.media_type, target.media_type))
     for tree in shapes[:-1]:
         try:
