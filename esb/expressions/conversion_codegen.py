@@ -14,8 +14,8 @@ from esb.expressions.syntax_tree import Call, Constant
 
 NAMESPACE: Final[Mapping[str, Any]] = {
     "SMALL_INTS": {str(number): number for number in range(1000)},
-    # Three decimal places can be thousands.
-    "is_plain_decimal": re.compile(r"-?[0-9]{1,40}+(?:\.[0-9][0-9]?+|)").fullmatch,
+    # Three decimal places can be thousands, and zero loses its sign.
+    "is_plain_decimal": re.compile(r"(?:-(?=[0.]*+[1-9])|)[0-9]{1,40}+(?:\.[0-9][0-9]?+|)").fullmatch,
     "getattr": getattr,
 }
 POINT_LINE: Final = ' has_point = getattr(s, "decimal_mark", "") != ","'
