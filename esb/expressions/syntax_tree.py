@@ -78,7 +78,7 @@ class Name(Node, frozen=True, kw_only=True):
     local: bool = False
     named: bool = False
     meaning: str = "unknown"
-    """What `+` does with a variable whose type is not known: see `meaning_of_plus`."""
+    """The meaning of `+` for a variable whose type is not known: see `meaning_of_plus`."""
 
 
 class Select(Node, frozen=True, kw_only=True):
