@@ -1,0 +1,69 @@
+"""The outside of esb changes only on purpose. `ESB_WRITE_SNAPSHOTS=1` writes the snapshots anew."""
+
+import json
+import os
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+import pytest
+from click.testing import CliRunner
+from support.small_configs import registry
+
+import esb
+from esb import cli
+from esb.admin.endpoints.openapi import openapi_document
+from esb.config.tools.json_schema import build_schema
+from esb.store.sqlite.open_checks import DATABASE_NAME, create_database
+
+SNAPSHOTS = Path(__file__).with_name("snapshots")
+
+
+def json_lines(value, depth, path=""):
+    """One line for each value at this depth, so that a difference names its place."""
+    if depth and isinstance(value, dict) and value:
+        for key in sorted(value):
+            yield from json_lines(value[key], depth - 1, f"{path}{key} ")
+    else:
+        yield path + json.dumps(value, sort_keys=True)
+
+
+def help_of(command, name, parent=None):
+    context = click.Context(command, parent, name, terminal_width=110, **command.context_settings)
+    yield command.get_help(context)
+    if isinstance(command, click.Group):
+        for word in sorted(command.list_commands(context)):
+            yield from help_of(command.get_command(context, word), word, context)
+
+
+def help_texts():
+    return [*help_of(cli.esb, "esb"), CliRunner().invoke(cli.esb, ["help", "all"], terminal_width=110).output]
+
+
+def openapi():
+    return json_lines(openapi_document("bus", "0"), 3)
+
+
+def json_schema():
+    return json_lines(build_schema(registry()), 4)
+
+
+def public_names():
+    return esb.__all__
+
+
+def store_schema():
+    with TemporaryDirectory() as folder:
+        create_database(Path(folder), "node")
+        with closing(sqlite3.connect(Path(folder) / DATABASE_NAME)) as db:
+            return [sql for (sql,) in db.execute("SELECT sql FROM sqlite_master WHERE sql NOT NULL ORDER BY name")]
+
+
+@pytest.mark.parametrize("read", [help_texts, openapi, json_schema, public_names, store_schema])
+def test_the_outside_is_as_its_snapshot(read):
+    file, text = SNAPSHOTS / f"{read.__name__}.txt", "\n".join(read()) + "\n"
+    if os.environ.get("ESB_WRITE_SNAPSHOTS"):
+        file.write_text(text)
+    assert text.splitlines() == file.read_text().splitlines()
