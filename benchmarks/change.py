@@ -29,8 +29,8 @@ from esb.routing.component_services import BusServices
 from esb.routing.plan_registry import compile_planners
 from esb.routing.stateful.part_reader import stored_message
 from esb.runtime.bus import open_bus
-from esb.store import open_reader
 from esb.store.outbox.engine_queries import read_newest, stored_messages
+from esb.store.reader import open_reader
 from esb.store.records import NewBody
 
 ESB = str(Path(sys.executable).parent / "esb")

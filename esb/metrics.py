@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
-from esb.store import Store
 from esb.store.quality import daily_figures
+from esb.store.store import Store
 
 
 class Counters(Protocol):

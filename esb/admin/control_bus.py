@@ -16,8 +16,8 @@ from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
 from esb.routing.content_router import Router
 from esb.runtime.bus import Bus
-from esb.store import OperatorAction
 from esb.store.operator import dead_letters, message_queries
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.route_figures import AcceptedCounter
 
 T = TypeVar("T")

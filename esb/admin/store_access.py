@@ -13,10 +13,11 @@ from msgspec import Struct
 from esb.admin.request_parsing import BusNotRunning
 from esb.errors import BodyDamaged
 from esb.message.encoding import cut_bytes
-from esb.store import Store, open_reader
 from esb.store.outbox.engine_queries import body_sha256
 from esb.store.outbox.transaction import Transaction
+from esb.store.reader import open_reader
 from esb.store.sqlite.body_files import BodyFiles
+from esb.store.store import Store
 
 T = TypeVar("T")
 

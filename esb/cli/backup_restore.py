@@ -16,7 +16,7 @@ from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.cluster.workers.backup import restore_all
 from esb.errors import StoreError
-from esb.store import Restored
+from esb.store.backup import Restored
 from esb.store.sqlite.locations import check_bus_keys, read_worker_count
 
 

@@ -30,7 +30,7 @@ from esb.config.model import Config
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
-from esb.store import open_reader
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores, read_worker_count
 from esb.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
 

@@ -23,10 +23,12 @@ from esb.cluster.nodes.member_list import Member, MemberList
 from esb.config.model import Config
 from esb.errors import StoreError, StoreLocked, Unauthorized
 from esb.runtime.refusal_journal import REQUEST_REFUSED
-from esb.store import OperatorAction, open_reader, open_store
 from esb.store.backup import back_up
 from esb.store.cluster import members
+from esb.store.opening import open_store
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.journal_offline import log_offline
+from esb.store.reader import open_reader
 from esb.store.sqlite import migrations
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import lock_folder

@@ -237,7 +237,7 @@ def _try_deliveries(
     from esb.cli.offline_store import read_other_nodes
     from esb.cli.plan import silence_logging
     from esb.errors import ConfigError, StoreError
-    from esb.store import open_reader
+    from esb.store.reader import open_reader
     from esb.store.sqlite.locations import find_stores
 
     try:

@@ -50,8 +50,8 @@ from esb.runtime.config_versions import begin, promote_automatically, reload, se
 from esb.runtime.file_watcher import watch_files
 from esb.runtime.lookup_refresh import refresh_periodically
 from esb.runtime.table_changes import restore_stored
-from esb.store import open_reader
 from esb.store.operator import config_history
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import check_path_length, find_stores, worker_folder
 from esb.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.testing.scheduled_probes import run_probes

@@ -14,8 +14,8 @@ from esb.cli.output import CommandError
 from esb.config.model import Config
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
-from esb.store import open_reader
 from esb.store.operator.config_history import find_applied, requested_plan
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import check_bus_keys, find_stores
 
 

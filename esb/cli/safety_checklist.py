@@ -20,8 +20,8 @@ from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
 from esb.network.tls import Tls
 from esb.plugin.registry import Registry
 from esb.routing.component_services import BusServices
-from esb.store import open_reader
 from esb.store.encryption.key_records import NO_KEY, read_keys
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 RULES: Final[Mapping[str, str]] = {

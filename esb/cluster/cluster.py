@@ -35,7 +35,7 @@ from esb.delivery.target_limits import LocalLimits, TargetLimits
 from esb.ingress.forwarding import Forwarding, NoForwarding
 from esb.routing.component_services import BusServices
 from esb.routing.reply_correlation import PendingReplies
-from esb.store import Store
+from esb.store.store import Store
 
 
 class Cluster:

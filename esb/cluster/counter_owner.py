@@ -17,9 +17,9 @@ from esb.cluster.workers.retired_stores import find_counter_store
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.delivery.sender import NotAttempted
 from esb.errors import EsbError
-from esb.store import Store
 from esb.store.counters.numbers import WAITING_CODE
 from esb.store.counters.requests import CounterReply, CounterRequest, Failed, serve
+from esb.store.store import Store
 
 REQUEST_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 2.0

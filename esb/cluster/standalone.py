@@ -38,11 +38,11 @@ from esb.ingress.topic_subscriptions import SubscriptionReader
 from esb.plugin.interfaces import Share
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.stateful.aggregation_state import Arrival
-from esb.store import Store
 from esb.store.cluster import broker_sent, cluster_keys, members
 from esb.store.outbox.aggregates import GroupKey
 from esb.store.outbox.topic_events import SubscriptionSpec
 from esb.store.records import NewDelivery
+from esb.store.store import Store
 
 if TYPE_CHECKING:
     from esb.cluster.nodes.group_node import GroupNode, StartTask

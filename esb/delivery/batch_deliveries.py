@@ -25,9 +25,9 @@ from esb.errors import ExpressionError, Rejected
 from esb.message.diff import TreeReader
 from esb.message.message import Delivery
 from esb.plugin.interfaces import BatchTarget, Program, Receipt
-from esb.store import Store
 from esb.store.outbox import delivery_batches
 from esb.store.records import AttemptRecord, Settlement
+from esb.store.store import Store
 
 log = logging.getLogger("esb.delivery")
 

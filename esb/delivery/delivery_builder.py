@@ -16,8 +16,8 @@ from esb.message.message import Delivery
 from esb.plugin.option_types import QUOTING
 from esb.routing.compiled_route import fill_template, iter_templates
 from esb.routing.reply_correlation import reply_spec_for
-from esb.store import Store
 from esb.store.records import StoredDelivery
+from esb.store.store import Store
 
 _NO_HEADERS: Mapping[str, str] = {}
 

@@ -17,9 +17,9 @@ from esb.routing.compiled_route import CompiledStep, all_steps
 from esb.routing.masked_text import may_have_renamed_values
 from esb.routing.planner import Planner
 from esb.routing.step_runner import PLUGIN_ERRORS
-from esb.store import Store
 from esb.store.operator.message_queries import Journey, journey
 from esb.store.records import StoredDelivery
+from esb.store.store import Store
 
 
 def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:

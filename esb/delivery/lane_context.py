@@ -20,8 +20,8 @@ from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.watchdog import Watchdog
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.spans import Tracer
-from esb.store import Store
 from esb.store.records import Settlement, SettlementResult, StoredDelivery
+from esb.store.store import Store
 
 
 class DeliveryCounters(Protocol):

@@ -13,10 +13,10 @@ from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event
 from esb.errors import StoreError
-from esb.store import Store
 from esb.store.cluster.cluster_keys import KEY_PENDING
 from esb.store.outbox import delivery_batches
 from esb.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
+from esb.store.store import Store
 
 log = logging.getLogger("esb.delivery")
 

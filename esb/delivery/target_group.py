@@ -19,9 +19,9 @@ from esb.delivery.lane import Lane
 from esb.delivery.sender import NotAttempted
 from esb.errors import DeliveryError, MaybeSent
 from esb.plugin.interfaces import Receipt
-from esb.store import Store
 from esb.store.operator import message_queries
 from esb.store.records import AttemptRecord, StoredDelivery
+from esb.store.store import Store
 
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
 """Failures of one member after which it certainly has not got the delivery."""

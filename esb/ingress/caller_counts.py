@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial
 
 from esb.clock import Clock
-from esb.store import Store
 from esb.store.quality import caller_days
 from esb.store.quality.caller_days import MAX_CALLER_CHARS, MAX_ROWS_A_DAY, OTHER_CALLERS, Calls
+from esb.store.store import Store
 
 CountCall = Callable[[str, str, bool], None]
 """Counts a call by its caller and its version, as accepted or as refused."""

@@ -16,7 +16,7 @@ from esb.routing.planner import Planner
 from esb.routing.probe_mark import ProbeMark
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.spans import Tracer
-from esb.store import Store
+from esb.store.store import Store
 from esb.store.unsaved_messages import SendUnsaved
 
 

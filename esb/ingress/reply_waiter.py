@@ -22,9 +22,9 @@ from esb.routing.reply_correlation import (
     limit_deliveries,
     limit_made_messages,
 )
-from esb.store import Store
 from esb.store.outbox.replies import no_reply_reason
 from esb.store.records import Acceptance, NewMessage, Stored
+from esb.store.store import Store
 
 
 class ReplyWaiter:

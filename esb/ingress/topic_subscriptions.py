@@ -15,10 +15,10 @@ from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.errors import EsbError, StoreError, describe
 from esb.ingress.source_runner import sources_of
 from esb.plugin.interfaces import Events, Incoming
-from esb.store import Store
 from esb.store.outbox import topic_events
 from esb.store.outbox.topic_events import Event, SubscriptionSpec, SubscriptionState
 from esb.store.sqlite.body_file import BodyFile, StoredBody
+from esb.store.store import Store
 
 log = logging.getLogger("esb.sources")
 

@@ -21,7 +21,7 @@ from esb.plugin.registry import Registry
 from esb.routing.compiled_route import RouteCompiler
 from esb.routing.component_services import BusServices
 from esb.routing.planner import Planner
-from esb.store import Store
+from esb.store.store import Store
 
 log = logging.getLogger("esb.routing")
 

@@ -18,9 +18,9 @@ from esb.message.delivery_marks import PAIR_KEY
 from esb.message.diff import TreeReader, changed_values, describe_changes
 from esb.message.masking import Mask
 from esb.plugin.interfaces import Receipt
-from esb.store import Store
 from esb.store.outbox import shadow_answers
 from esb.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
+from esb.store.store import Store
 
 MAX_ANSWER_BYTES: Final = 16_384
 """Bytes of an answer that are stored. Longer answers are compared by their hash only."""

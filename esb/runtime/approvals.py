@@ -9,9 +9,9 @@ from functools import partial
 
 from esb.errors import EsbError
 from esb.runtime.bus import Bus
-from esb.store import OperatorAction
 from esb.store.operator import config_history
 from esb.store.operator.config_history import Plan
+from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.config")
 

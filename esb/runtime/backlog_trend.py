@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from esb.clock import Clock
-from esb.store import Store
+from esb.store.store import Store
 
 MAX_SAMPLES: Final = 12
 """A minute of maintenance runs."""

@@ -68,9 +68,10 @@ from esb.runtime.source_lag import SourceLags
 from esb.runtime.staged_work import StagedWork
 from esb.runtime.tasks import Tasks, watched_tasks
 from esb.runtime.traffic_meter import TrafficMeter
-from esb.store import Store, open_store
+from esb.store.opening import open_store
 from esb.store.operator import config_history
 from esb.store.records import StoredDelivery
+from esb.store.store import Store
 
 log = logging.getLogger("esb.runtime")
 

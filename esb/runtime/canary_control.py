@@ -28,12 +28,12 @@ from esb.runtime.canary_candidate import load_candidate
 from esb.runtime.canary_evidence import TrialConfigs, TrialRecord, unpack
 from esb.runtime.canary_sync import UNDONE, CanarySync
 from esb.runtime.canary_trial import CanaryTrial
-from esb.store import OperatorAction, open_reader
 from esb.store.operator import message_queries
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox.engine_queries import definition
 from esb.store.outbox.transaction import Transaction
 from esb.store.quality import canary
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 log = logging.getLogger("esb.canary")

@@ -25,13 +25,13 @@ from esb.routing.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.routing.planner import Planner
 from esb.routing.step_runner import PLUGIN_ERRORS, PlanEnded
 from esb.runtime.canary_evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack
-from esb.store import Store
 from esb.store.operator.config_history import Plan, actual_plan, requested_plan
 from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox import engine_queries
 from esb.store.outbox.transaction import Transaction
 from esb.store.quality import canary
 from esb.store.records import OpenMessage
+from esb.store.store import Store
 
 log = logging.getLogger("esb.canary")
 

@@ -39,9 +39,9 @@ from esb.runtime.reload import build_config, merge_moved_targets, switch_config
 from esb.runtime.risky_reload import list_risks
 from esb.runtime.target_probe import probe_new_targets
 from esb.runtime.unapplied_files import log_start_changes
-from esb.store import OperatorAction
 from esb.store.operator import config_history
 from esb.store.operator.config_history import LOOKUP_CHANGE, Change, Plan, actual_plan, requested_plan
+from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.config")
 

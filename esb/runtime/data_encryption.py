@@ -11,10 +11,12 @@ from typing import Final
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.locations import bus_data_folder
 from esb.errors import StoreError, StoreLocked, describe
-from esb.store import Store, open_reader, open_store
 from esb.store.encryption.key_records import StoreKeys, read_keys
+from esb.store.opening import open_store
+from esb.store.reader import open_reader
 from esb.store.sealed_files import convert_sealed_files
 from esb.store.sqlite.open_checks import DATABASE_NAME
+from esb.store.store import Store
 
 log = logging.getLogger("esb.store")
 

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from esb.clock import Clock
-from esb.store import Store
 from esb.store.operator import disk_usage
+from esb.store.store import Store
 
 FIRST_SAMPLE_S: Final = 600.0
 """Delay after the start: the backlog of the senders comes in first, and is no trend."""

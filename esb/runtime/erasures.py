@@ -20,8 +20,9 @@ from esb.errors import EsbError, StoreError
 from esb.runtime.outbound import Outbound
 from esb.runtime.staged_work import StagedWork
 from esb.runtime.subject_sources import describe_sources
-from esb.store import OperatorAction, Store
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox.transaction import Transaction
+from esb.store.store import Store
 from esb.store.subjects import erasure, holds, purge
 from esb.store.subjects.erasure import Effects, Plan
 from esb.store.subjects.family import Sources

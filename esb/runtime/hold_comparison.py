@@ -8,7 +8,7 @@ from typing import Final
 
 from esb.cluster.standalone import AnyMembership
 from esb.errors import EsbError
-from esb.store import Store
+from esb.store.store import Store
 from esb.store.subjects.hold_terms import read_held_routes
 
 COMPARE_INTERVAL_S: Final = 900.0

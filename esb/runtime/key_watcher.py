@@ -18,7 +18,7 @@ from esb.redaction import PluginReference
 from esb.runtime.data_encryption import encrypt_data_folder
 from esb.runtime.running_config import RunningConfig
 from esb.runtime.tasks import Tasks
-from esb.store import Store
+from esb.store.store import Store
 
 log = logging.getLogger("esb.store")
 

@@ -10,7 +10,7 @@ from esb.config.model import Config
 from esb.delivery.lane import Lane
 from esb.errors import StoreError, describe
 from esb.runtime.tasks import Tasks
-from esb.store import Store
+from esb.store.store import Store
 
 log = logging.getLogger("esb.delivery")
 

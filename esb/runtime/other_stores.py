@@ -13,9 +13,9 @@ from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.model import Config
 from esb.errors import StoreError, StoreLocked
 from esb.runtime.bus import Bus
-from esb.store import open_reader
 from esb.store.operator import config_history, draft_transfer
 from esb.store.operator.journal_offline import chain_offline
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 from esb.store.sqlite.open_checks import DATABASE_NAME
 from esb.store.subjects import holds

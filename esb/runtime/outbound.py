@@ -20,8 +20,8 @@ from esb.delivery.outbox_relay import OutboxRelay
 from esb.routing.component_services import BusServices
 from esb.routing.plan_registry import PlanRegistry
 from esb.runtime.lane_manager import LaneManager
-from esb.store import Store
 from esb.store.records import StoredDelivery
+from esb.store.store import Store
 
 log = logging.getLogger("esb.delivery")
 

@@ -15,9 +15,9 @@ from esb.delivery.lane import Lane
 from esb.errors import Closing, StoreError
 from esb.ingress.source_runner import SourceState
 from esb.routing.component_services import BusServices
-from esb.store import Store
 from esb.store.operator import message_queries, restored_copy
 from esb.store.records import StoredPause
+from esb.store.store import Store
 
 LAST_WORDS_FILE = "ended-for"
 """The file in the store's folder that names the target or route for which the watchdog ended the process."""

@@ -12,8 +12,8 @@ from typing import Final
 
 from esb.clock import Clock
 from esb.errors import EsbError, ScopeMissing
-from esb.store import OperatorAction, Store
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
+from esb.store.store import Store
 
 log = logging.getLogger("esb.admin")
 

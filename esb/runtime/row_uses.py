@@ -9,8 +9,8 @@ from typing import Final
 from esb.errors import EsbError
 from esb.routing.plan_registry import PlanRegistry
 from esb.runtime.running_config import RunningConfig
-from esb.store import Store
 from esb.store.operator import table_history
+from esb.store.store import Store
 
 KEY_SEPARATOR: Final = "\x1f"
 PRUNE_AFTER_ROWS: Final = 100_000

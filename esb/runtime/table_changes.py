@@ -39,10 +39,11 @@ from esb.runtime.canary_control import stay_undone
 from esb.runtime.config_versions import set_files_notice, with_open_admin
 from esb.runtime.gc_tuning import building_config
 from esb.runtime.reload import switch_config
-from esb.store import OperatorAction, open_reader
 from esb.store.operator import config_history, table_history
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.table_history import TableChange, unpack_contents
 from esb.store.outbox.transaction import Transaction
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 MAX_SNAPSHOTS: Final = 10

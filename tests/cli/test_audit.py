@@ -22,8 +22,7 @@ from support.waiting import block_until
 from esb.cli import audit
 from esb.cli.audit_syslog import format_syslog
 from esb.runtime.other_stores import chain_retired_stores
-from esb.store import OperatorAction
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.sqlite import migrations
 
 CONFIG = """

@@ -9,9 +9,9 @@ from support.command_bus import CommandBus
 from support.waiting import block_until
 
 from esb.runtime.canary_evidence import TrialRecord, unpack
-from esb.store import open_reader
 from esb.store.operator import config_history
 from esb.store.quality import canary
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,7 @@ from esb.cli import offline_store
 from esb.cli.config_files import load_config
 from esb.clock import SystemClock
 from esb.config.model import Config
-from esb.store import open_store
+from esb.store.opening import open_store
 
 QUERY = """
 import json, pathlib, sys

@@ -17,8 +17,8 @@ from support.command_bus import CommandBus
 from support.ports import free_port
 
 from esb.cli import client, esb
-from esb.store import open_reader
 from esb.store.operator import message_queries
+from esb.store.reader import open_reader
 from esb.store.sqlite.open_checks import lock_folder
 
 pytestmark = pytest.mark.slow

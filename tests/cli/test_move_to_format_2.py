@@ -13,7 +13,7 @@ from esb.routing.dry_run.explain import example_message, explain
 from esb.routing.dry_run.replan import Replanner
 from esb.runtime import canary_control
 from esb.runtime.config_versions import promote
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1

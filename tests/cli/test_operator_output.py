@@ -19,9 +19,9 @@ from esb.cli.config_files import load_config
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.cli.status_problems import next_command
 from esb.runtime.bus import open_bus
-from esb.store import open_reader
 from esb.store.operator.last_messages import read_last_messages
 from esb.store.outbox import engine_queries
+from esb.store.reader import open_reader
 
 pytestmark = pytest.mark.slow
 

@@ -21,7 +21,7 @@ from esb.admin.page.figures import build_overview
 from esb.admin.store_access import writable_access
 from esb.cli.top_view import draw_overview
 from esb.clock import SystemClock
-from esb.store import open_store
+from esb.store.opening import open_store
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

@@ -34,7 +34,7 @@ from esb.errors import Busy, EsbError
 from esb.ingress.forwarding import NoForwarding
 from esb.plugin.interfaces import Incoming, Share
 from esb.routing.reply_correlation import PendingReplies
-from esb.store import open_store
+from esb.store.opening import open_store
 
 ROUTE = '[route.orders]\nfrom = { memory = "in" }\nto = ["erp"]\n'
 PAIRS = [

@@ -19,7 +19,7 @@ from esb.config.locations import save_last_good
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 from esb.runtime import config_versions
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import write_config
 
 CONFIG = """esb = 1

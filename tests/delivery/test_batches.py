@@ -16,8 +16,8 @@ from esb import Delivery, Rejected, Reply
 from esb.config.loader import load, load_with_problems
 from esb.delivery.flow_control import TokenBucket
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction
 from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 REGISTRY = load_plugins()

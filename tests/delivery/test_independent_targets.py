@@ -12,7 +12,8 @@ from support.message_outcomes import fate
 
 from esb.errors import Invalid
 from esb.plugin.interfaces import Incoming, Reply
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[map.pay]\nsum = "body.sum * 2"\n'

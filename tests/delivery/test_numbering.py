@@ -21,9 +21,10 @@ from esb.plugin.registry import load_plugins
 from esb.routing.dry_run.impact import impact_on
 from esb.routing.probe_mark import ProbeMark
 from esb.runtime import canary_control
-from esb.store import OperatorAction, Selection
 from esb.store.counters import numbers
 from esb.store.operator import replay
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Double, Harness, open_config_harness, open_harness, write_config
 
 ORDERED = 'order_by = "all"'

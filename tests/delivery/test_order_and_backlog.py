@@ -9,7 +9,8 @@ from support import held_items
 
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 BEGIN = 'esb = 1\n[bus]\nname = "lines"\n[defaults]\nowner = "tests@example.org"\n'

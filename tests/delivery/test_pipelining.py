@@ -27,10 +27,10 @@ from esb.message.exchange import Exchange
 from esb.plugin.interfaces import Incoming
 from esb.routing.shadow_comparison import PAIR_KEY
 from esb.runtime.bus import Bus
-from esb.store import Store
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.store.outbox import sent_records
 from esb.store.records import Settlement, SettlementResult, StoredDelivery
+from esb.store.store import Store
 from esb.testing.harness import open_harness
 
 BODIES = [b'{"n": %d}' % number for number in range(6)]

@@ -14,7 +14,8 @@ from esb.config.loader import load
 from esb.config.model import Config
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

@@ -6,7 +6,7 @@ import pytest
 
 from esb import Accepted, Busy, Incoming
 from esb.ingress.preparer import MAX_TOGETHER
-from esb.store import Store
+from esb.store.store import Store
 from esb.testing.harness import open_harness
 
 CONFIG = """

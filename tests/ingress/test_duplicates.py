@@ -15,7 +15,8 @@ from esb.config.loader import load
 from esb.errors import Conflict
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

@@ -15,9 +15,10 @@ from esb import Accept, Accepted, Busy, Incoming, Position, Problem, StoreError
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.runtime.bus import open_bus
-from esb.store import Store, write_queue
+from esb.store import write_queue
 from esb.store.outbox import lifecycle
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
+from esb.store.store import Store
 from esb.testing.harness import Harness, open_harness, write_config
 
 BROKEN = Problem("M200", "the transfer broke off")

@@ -20,8 +20,8 @@ from support.kills_after_commits import deaths, taken
 from esb import Accepted, Component, Incoming, Invalid, Message, PipelinedAccept, hook
 from esb.clock import VirtualClock
 from esb.ingress.acceptor import Acceptor
-from esb.store import Store
 from esb.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.store.store import Store
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 CONFIG = """

@@ -8,7 +8,8 @@ import pytest
 from support import held_items
 from support.three_targets import state_of, with_three_targets
 
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import open_harness
 
 

@@ -20,7 +20,8 @@ from support.waiting import until
 from esb import Accepted, Incoming, NotReady, Reply
 from esb.cli import esb
 from esb.message.message import TOMBSTONE_TYPE
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 ADDRESS = FILES["maps/shop.Address.avsc"]

@@ -16,7 +16,8 @@ from esb import Reply
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.routing.stateful.splitter import Splitter
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = f"""{HEAD}[target.erp]

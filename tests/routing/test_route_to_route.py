@@ -13,7 +13,8 @@ from support.three_targets import state_of, with_three_targets
 
 from esb import Busy, hook
 from esb.errors import StoreError
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'

@@ -7,8 +7,7 @@ from pathlib import Path
 from esb.config.loader import load
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction
-from esb.store.operator.dead_letters import discard_deliveries, release_deliveries
+from esb.store.operator.dead_letters import OperatorAction, discard_deliveries, release_deliveries
 from esb.store.operator.message_queries import DeliveryRow
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

@@ -23,7 +23,8 @@ from esb.message.delivery_marks import VARIABLES_KEY
 from esb.plugin.registry import load_plugins
 from esb.routing.dry_run.replan import open_replanner
 from esb.routing.stored_variables import decode_variables, encode_variables
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox.engine_queries import stored_messages
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

@@ -12,7 +12,7 @@ from click.testing import Result
 from support.command_bus import CommandBus
 
 from esb.clock import SystemClock
-from esb.store import open_store
+from esb.store.opening import open_store
 from esb.store.sqlite.locations import worker_folder
 
 pytestmark = pytest.mark.slow

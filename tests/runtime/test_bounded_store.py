@@ -19,11 +19,12 @@ from esb.config.loader import load
 from esb.ingress.source_runner import source_id_lifetimes
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, old_records, source_ids
+from esb.store import old_records, source_ids
 from esb.store.cluster import broker_sent, cluster_keys
 from esb.store.cluster.cluster_keys import ClusterKey
 from esb.store.operator import config_history, dead_letters, drafts, table_history
 from esb.store.operator.config_history import Plan
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox.transaction import Transaction
 from esb.store.retention import count_used_bytes
 from esb.testing.harness import Harness, open_config_harness, write_config

@@ -26,7 +26,7 @@ from esb.runtime import config_versions as history
 from esb.runtime.approvals import NotApproved
 from esb.runtime.canary_trial import is_live_record
 from esb.runtime.config_versions import NoCanary, promote, promote_automatically
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 HEAD = """esb = 1

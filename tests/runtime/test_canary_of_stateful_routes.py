@@ -16,7 +16,7 @@ from esb.config.loader import load
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.runtime import canary_control as canary
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

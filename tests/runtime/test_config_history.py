@@ -11,9 +11,9 @@ from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
 from esb.runtime import config_versions as history
 from esb.runtime.config_versions import PlanOutdated
-from esb.store import OperatorAction
 from esb.store.operator import config_history
 from esb.store.operator.config_history import Plan
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 HEAD = 'esb = 1\n[bus]\nname = "b"\n[defaults]\nowner = "t@example.org"\n'

@@ -14,7 +14,7 @@ from support.marked_files import marks_in_files
 
 SABOTAGE = """
 import asyncio, sys
-from esb.store import Store
+from esb.store.store import Store
 from esb.store.records import Stored
 
 honest = Store.accept

@@ -19,7 +19,7 @@ from esb.runtime.bus import Bus, open_bus
 from esb.runtime.config_versions import reload, roll_back
 from esb.runtime.lookup_refresh import refresh_periodically
 from esb.runtime.sql_lookup import LookupUnavailable, read_rows
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 CONFIG = """
 esb = 1

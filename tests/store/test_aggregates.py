@@ -8,10 +8,10 @@ import pytest
 from support.store_builders import accept, check_books, message, opened, rows_of, state_of
 
 from esb.errors import StoreError
-from esb.store import Store
 from esb.store.outbox import aggregates, engine_queries
 from esb.store.outbox.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
 from esb.store.records import OpenMessage, Progress
+from esb.store.store import Store
 
 NAME = GroupKey("orders", "gather", "a", 1)
 

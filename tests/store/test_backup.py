@@ -10,7 +10,8 @@ from support.store_builders import NOW, accept, body_of, check_books, opened, ro
 
 from esb.clock import VirtualClock
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
-from esb.store import Store, restore
+from esb.store.backup import restore
+from esb.store.store import Store
 
 LARGE = b"0123456789abcdef" * 8192
 LATER = NOW + 3600

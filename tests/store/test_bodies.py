@@ -13,7 +13,7 @@ from support.store_builders import NOW, accept, body_of, check_books, delivery, 
 
 from esb.clock import VirtualClock
 from esb.errors import Conflict, Invalid, StoreError
-from esb.store import open_store
+from esb.store.opening import open_store
 from esb.store.records import NewBody
 from esb.store.sqlite import body_files
 

@@ -14,9 +14,10 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 from support.waiting import until
 
 from esb.errors import Busy, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
-from esb.store import Store, writer
+from esb.store import writer
 from esb.store.records import Stored
 from esb.store.sqlite import connection, disk_reserve
+from esb.store.store import Store
 
 Fault = Callable[[str], sqlite3.Error | None]
 

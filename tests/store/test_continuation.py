@@ -11,9 +11,11 @@ from support.store_builders import NOW, accept, check_books, delivery, message, 
 
 from esb.errors import StoreError
 from esb.message.ids import derived_uid
-from esb.store import OperatorAction, Selection, Store
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox import engine_queries
 from esb.store.records import NewMessage, OpenMessage, Progress
+from esb.store.store import Store
 
 
 def part(parent: OpenMessage, index: int, *targets: str, **more: object) -> NewMessage:

@@ -18,7 +18,6 @@ from support.waiting import until
 
 from esb.errors import Conflict, StoreError, StoreKeyMissing
 from esb.message.cipher import NO_CIPHER, Cipher
-from esb.store import Store, open_reader
 from esb.store.cluster import cluster_keys
 from esb.store.encryption import conversion, key_names, row_conversion
 from esb.store.encryption.columns import KEY_TABLES
@@ -28,7 +27,9 @@ from esb.store.operator import dead_letter_queries, message_keys, message_search
 from esb.store.operator.message_search import KeyMatch, KeyStart, Search
 from esb.store.outbox import aggregates
 from esb.store.outbox.aggregates import AggregationCommit, AggregationGroup, GroupKey
+from esb.store.reader import open_reader
 from esb.store.sqlite import migrations, open_checks
+from esb.store.store import Store
 
 GROUP = GroupKey("orders", "gather", "Jane-group", 1)
 CHANGES = pytest.mark.parametrize("before", [(), (OLD_KEY,)], ids=["first key", "rotation"])

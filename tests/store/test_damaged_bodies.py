@@ -10,9 +10,9 @@ from support.waiting import until
 
 from esb.admin.store_access import writable_access
 from esb.errors import BodyDamaged
-from esb.store import Store
 from esb.store.sqlite.body_file import PIECE_BYTES
 from esb.store.sqlite.body_files import BodyFiles
+from esb.store.store import Store
 from esb.testing.harness import open_harness
 
 LARGE = b'[{"pay":"100.00","text":"%b"}]' % (b"x" * 70_000)

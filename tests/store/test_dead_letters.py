@@ -16,7 +16,9 @@ from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
 from esb.errors import StoreError
-from esb.store import OperatorAction, Selection, Store
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
+from esb.store.store import Store
 
 RELEASE = OperatorAction(what="release", actor="ann", why="the target is mended")
 DISCARD = OperatorAction(what="discard", actor="ann", why="a test order")

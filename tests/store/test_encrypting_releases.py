@@ -9,7 +9,8 @@ from support.encryption import OLD_KEY, cipher_of
 from support.releases import RELEASE_ARCHIVES, unpack_stores
 
 from esb.clock import SystemClock
-from esb.store import Store, open_store
+from esb.store.opening import open_store
+from esb.store.store import Store
 
 VALUE = 'ä€😀 \\"q\\" <b>'.encode()
 """A part of the orders in each of these stores."""

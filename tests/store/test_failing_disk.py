@@ -13,7 +13,7 @@ import pytest
 from support.paths import SUPPORT
 
 from esb.clock import SystemClock
-from esb.store import open_store
+from esb.store.opening import open_store
 
 pytestmark = pytest.mark.strace
 

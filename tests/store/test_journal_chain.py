@@ -10,13 +10,14 @@ import pytest
 from support.store_builders import NOW, opened, rows_of
 
 from esb.clock import VirtualClock
-from esb.store import OperatorAction, Store, old_records
+from esb.store import old_records
 from esb.store.operator import config_history, journal_chain, journal_check, journal_gaps
 from esb.store.operator.config_history import ChangeRecords, Plan
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.operator.journal_chain import Link, redact_record
 from esb.store.operator.journal_check import Progress, verify_step
 from esb.store.outbox.transaction import Transaction
+from esb.store.store import Store
 from esb.store.subjects.subject import Subject
 from esb.store.subjects.traces import erase_from_journal
 

@@ -20,7 +20,10 @@ from esb.admin.messages.message_view import show_message
 from esb.cluster.workers.retired_stores import retire_store
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import StoreError
-from esb.store import OperatorAction, Selection, open_reader, restore
+from esb.store.backup import restore
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
+from esb.store.reader import open_reader
 from esb.store.refresh_tokens import Grant, GrantFile
 from esb.store.sealed_files import TOKENS_FOLDER
 from esb.testing.harness import Harness

@@ -11,9 +11,10 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of, se
 from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration
-from esb.store import OperatorAction, old_records
+from esb.store import old_records
 from esb.store.operator import config_history, dead_letters
 from esb.store.operator.config_history import Plan
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.last_messages import LastMessage, read_last_messages
 
 DAY = 86400.0

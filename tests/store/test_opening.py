@@ -21,10 +21,11 @@ from esb.clock import SystemClock, VirtualClock
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
 from esb.plugin.interfaces import Reply
 from esb.routing.reply_correlation import encode_reply
-from esb.store import open_reader, open_store, startup
+from esb.store import startup
+from esb.store.opening import open_store
 from esb.store.operator import dead_letter_queries
 from esb.store.outbox.delivery_batches import save_batches
-from esb.store.reader import Readers
+from esb.store.reader import Readers, open_reader
 from esb.store.sqlite import migrations, open_checks
 from esb.store.sqlite.inflight_journal import SLOTS, InflightJournal, decode_row
 
@@ -101,7 +102,7 @@ async def test_a_second_opener_is_refused_with_the_holders_number(tmp_path: Path
 async def test_a_second_process_is_refused(tmp_path: Path) -> None:
     script = f"""
 import asyncio, pathlib
-from esb.store import open_store
+from esb.store.opening import open_store
 from esb.clock import SystemClock
 from esb.errors import StoreLocked
 async def main():

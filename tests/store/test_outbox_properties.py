@@ -20,8 +20,10 @@ from support.store_builders import NOW, attempt, check_books, delivery, message,
 
 from esb.clock import VirtualClock
 from esb.errors import Conflict
-from esb.store import OperatorAction, Selection, Store
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.records import Acceptance, Progress, Settlement, Stored, StoredDelivery
+from esb.store.store import Store
 
 pytestmark = pytest.mark.slow
 

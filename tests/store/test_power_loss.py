@@ -18,7 +18,8 @@ from support.encryption import OLD_KEY, cipher_of, encrypting
 from support.faulty_bus import OUT, drained, make, post, running
 
 from esb.clock import SystemClock
-from esb.store import DATABASE_NAME, open_store
+from esb.store.opening import open_store
+from esb.store.sqlite.open_checks import DATABASE_NAME
 
 pytestmark = pytest.mark.slow
 

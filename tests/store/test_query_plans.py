@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.store_builders import opened
 
-from esb.store import Store, retention
+from esb.store import retention
 from esb.store.operator import dead_letter_queries, message_queries, probe_messages
 from esb.store.outbox import (
     aggregates,
@@ -24,6 +24,7 @@ from esb.store.outbox import (
     step_requests,
     transaction,
 )
+from esb.store.store import Store
 
 QUERIES: dict[str, str] = {
     "the rows due for a lane": engine_queries._DUE,

@@ -12,11 +12,13 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 from esb.clock import VirtualClock
 from esb.plugin.interfaces import Reply
 from esb.routing.reply_correlation import encode_reply
-from esb.store import OperatorAction, Store, maintenance, retention
+from esb.store import maintenance, retention
 from esb.store.operator import config_history, dead_letters
 from esb.store.operator.config_history import Plan
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.records import OpenMessage, Progress
 from esb.store.retention import RetentionTimes
+from esb.store.store import Store
 
 DAY = 86400.0
 

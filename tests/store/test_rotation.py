@@ -17,10 +17,11 @@ from esb.cluster.workers.worker_group import WorkerGroup
 from esb.config.loader import load
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing
 from esb.plugin.registry import load_plugins
-from esb.store import Store, open_reader
 from esb.store.encryption import rotation, row_conversion
 from esb.store.outbox import aggregates
 from esb.store.outbox.aggregates import AggregationCommit, AggregationGroup, GroupKey
+from esb.store.reader import open_reader
+from esb.store.store import Store
 from esb.store.writer import CommitUnknown
 
 OLD, NEW, BOTH = cipher_of(OLD_KEY), cipher_of(NEW_KEY), cipher_of(NEW_KEY, OLD_KEY)

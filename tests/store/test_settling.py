@@ -22,7 +22,8 @@ from support.store_builders import (
 )
 
 from esb.clock import VirtualClock
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox.lifecycle import FIRST_ATTEMPTS, LAST_ATTEMPTS
 from esb.store.records import Settlement
 

@@ -10,8 +10,9 @@ import pytest
 from support.store_builders import NOW, accept, opened, rows_of
 
 from esb.clock import VirtualClock
-from esb.store import Store, maintenance, source_ids
+from esb.store import maintenance, source_ids
 from esb.store.source_ids import first_retained_hour
+from esb.store.store import Store
 
 HOUR, DAY = 3600.0, 86400.0
 QUEUE = "route.orders"

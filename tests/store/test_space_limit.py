@@ -12,8 +12,9 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of
 from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.errors import EsbError
-from esb.store import Store, retention, source_ids, space_limit
+from esb.store import retention, source_ids, space_limit
 from esb.store.sqlite.disk_reserve import DiskReserve
+from esb.store.store import Store
 
 HOUR = 3600.0
 SPACE = 1_390_000

@@ -28,7 +28,9 @@ from support.waiting import until
 from esb.clock import VirtualClock
 from esb.delivery.outbox_relay import PrefetchWindow
 from esb.errors import StoreError
-from esb.store import OperatorAction, Selection, retention
+from esb.store import retention
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.records import Progress, Stored, StoredDelivery
 
 ACT = OperatorAction(what="x", why="y")

@@ -14,8 +14,8 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of
 from esb.clock import VirtualClock
 from esb.cluster.workers.backup import back_up_all, refuse_unfinished_restore, restore_all
 from esb.errors import StoreError
-from esb.store import Store
 from esb.store.sqlite.locations import read_worker_count, save_worker_count, worker_folder
+from esb.store.store import Store
 
 LARGE = b"0123456789abcdef" * 8192
 LATER = NOW + 3600

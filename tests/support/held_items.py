@@ -8,18 +8,17 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.errors import StoreError
-from esb.store import (
-    ActionResult,
+from esb.store.operator import dead_letter_queries, dead_letters
+from esb.store.operator.dead_letter_queries import (
     DeadLetter,
     DeadLetterBody,
     DeadLetterGroup,
     DeadLetterRecord,
-    HeldQueue,
-    OperatorAction,
     Selection,
-    Store,
 )
-from esb.store.operator import dead_letter_queries, dead_letters
+from esb.store.operator.dead_letters import ActionResult, OperatorAction
+from esb.store.operator.message_queries import HeldQueue
+from esb.store.store import Store
 
 
 async def groups(store: Store, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:

@@ -11,7 +11,7 @@ from typing import Any
 
 from esb.clock import VirtualClock
 from esb.message.ids import new_uid
-from esb.store import Store, open_store
+from esb.store.opening import open_store
 from esb.store.outbox.accounting import totals_balance
 from esb.store.records import (
     Acceptance,
@@ -24,6 +24,7 @@ from esb.store.records import (
     Stored,
     StoredDelivery,
 )
+from esb.store.store import Store
 
 _WAITING = """SELECT target, count(*), sum(size) FROM delivery WHERE state IN ('due', 'parked', 'forwarded')
 GROUP BY 1"""

@@ -11,7 +11,7 @@ from pathlib import Path
 from esb.clock import SystemClock
 from esb.errors import EsbError
 from esb.message.ids import new_uid
-from esb.store import open_store
+from esb.store.opening import open_store
 from esb.store.records import Acceptance, NewBody, NewDelivery, NewMessage
 from esb.store.sqlite import disk_reserve
 

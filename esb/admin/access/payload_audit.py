@@ -11,7 +11,7 @@ from esb.admin.endpoints import Endpoint
 from esb.clock import Clock
 from esb.errors import Busy, EsbError
 from esb.runtime.refusal_journal import WriteAction
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.admin")
 

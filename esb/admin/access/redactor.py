@@ -28,8 +28,8 @@ from esb.message.delivery_marks import without_variables
 from esb.message.masking import MAX_SEARCHED_BYTES, Mask, is_binary, is_packed, searchable_text, spellings_of
 from esb.redaction import HIDDEN, SOURCE_FACTS, hide_quoted
 from esb.routing.masked_text import may_have_renamed_values
-from esb.store import OperatorAction
 from esb.store.operator import dead_letters
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.message_queries import Journey, journey
 from esb.store.outbox.delivery_batches import BATCH_NOTE
 

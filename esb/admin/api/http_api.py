@@ -70,7 +70,7 @@ from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.network.server_tls import ServerTls
 from esb.runtime.bus import Bus
 from esb.runtime.refusal_journal import RefusalJournal
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.admin")
 

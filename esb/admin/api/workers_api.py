@@ -47,7 +47,7 @@ from esb.errors import Busy, ConfigError
 from esb.redaction import Secrets
 from esb.runtime.approvals import NotApproved
 from esb.runtime.config_versions import CANNOT_PROMOTE, NoCanary
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.admin")
 

@@ -27,11 +27,11 @@ from esb.plugin.registry import Registry
 from esb.routing.dry_run.impact import DifferenceKind, Impact, impact_on
 from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS
 from esb.routing.trial_components import require_listed_hosts
-from esb.store import open_reader
 from esb.store.operator.config_history import requested_plan
 from esb.store.operator.retarget import count_duplicates
 from esb.store.outbox import topic_events
 from esb.store.outbox.engine_queries import waiting_by_target
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {

@@ -16,8 +16,8 @@ from esb.config.with_plugins import load_config_plugins, load_last_good
 from esb.errors import ConfigError, EsbError, StoreError, StoreKeyMissing
 from esb.plugin.registry import Registry
 from esb.routing.dry_run.replan import load_definition
-from esb.store import open_reader
 from esb.store.outbox.engine_queries import definition
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import find_stores
 
 

@@ -14,8 +14,7 @@ from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import ComparedRequest, TargetAction
 from esb.admin.serializers import Forgotten, format_time
 from esb.routing.shadow_comparison import compared_targets
-from esb.store import OperatorAction
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox import shadow_answers
 from esb.store.outbox.shadow_answers import EQUAL, NOT_COMPARED, Difference
 from esb.store.outbox.transaction import Transaction

@@ -26,8 +26,8 @@ from esb.config.tools.affected_routes import routes_reaching
 from esb.delivery.flow_control import Pause
 from esb.routing.dry_run.failed_deliveries import DeliveryTrial
 from esb.runtime.bus import Bus
-from esb.store import OperatorAction
 from esb.store.operator import outdated_deliveries, replay
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.outdated_deliveries import Candidate
 from esb.store.operator.restored_copy import RESTORE_ACTOR
 from esb.store.outbox.transaction import Transaction

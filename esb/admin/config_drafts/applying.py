@@ -26,8 +26,8 @@ from esb.runtime.approvals import BREAK_GLASS, check_approved
 from esb.runtime.config_versions import PlanOutdated
 from esb.runtime.reload import build_config
 from esb.runtime.target_probe import probe_new_targets
-from esb.store import OperatorAction
 from esb.store.operator.config_history import requested_plan
+from esb.store.operator.dead_letters import OperatorAction
 
 APPLY_PATH: Final = "/drafts/apply"
 WRITE_PATH: Final = "/drafts/write"

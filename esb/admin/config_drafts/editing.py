@@ -28,7 +28,7 @@ from esb.admin.request_types import OnBehalf
 from esb.config.drafts.line_merge import merge_lines
 from esb.errors import ConfigError
 from esb.runtime.bus import Bus
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 MAX_TEXT_CHARS: Final = 1_000_000
 MAX_DRAFTS_OF_PERSON: Final = 50

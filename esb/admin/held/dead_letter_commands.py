@@ -53,8 +53,10 @@ from esb.admin.serializers import (
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
-from esb.store import ActionResult, DeadLetterRecord, HeldQueue, OperatorAction, Selection
 from esb.store.operator import dead_letter_queries, dead_letters, message_queries, replay, waive
+from esb.store.operator.dead_letter_queries import DeadLetterRecord, Selection
+from esb.store.operator.dead_letters import ActionResult, OperatorAction
+from esb.store.operator.message_queries import HeldQueue
 from esb.store.operator.replay import EncodedOutput, Output
 from esb.store.outbox import delivery_batches
 from esb.store.outbox.transaction import Transaction

@@ -14,7 +14,7 @@ from esb.routing.stateful.resume import replan
 from esb.routing.step_runner import PlanListener
 from esb.routing.stored_variables import stored_variables
 from esb.runtime.bus import Bus
-from esb.store import DeadLetterRecord
+from esb.store.operator.dead_letter_queries import DeadLetterRecord
 from esb.store.outbox.engine_queries import message_with_answers
 from esb.store.records import NewBody, OpenMessage
 

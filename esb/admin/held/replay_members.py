@@ -11,8 +11,8 @@ import msgspec
 
 from esb.errors import EsbError
 from esb.runtime.bus import Bus
-from esb.store import open_reader
 from esb.store.operator import replay_runs
+from esb.store.reader import open_reader
 
 _FAILED_PHASES: Final = frozenset({"failed", "slow"})
 

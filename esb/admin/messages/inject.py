@@ -11,7 +11,7 @@ from esb.admin.request_parsing import check_name
 from esb.admin.request_types import InjectRequest
 from esb.admin.serializers import BodyJson, WithNext, body_json
 from esb.plugin.interfaces import Incoming
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 
 class ReplyJson(TypedDict):

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules
-from esb.store import DeadLetterRecord
+from esb.store.operator.dead_letter_queries import DeadLetterRecord
 from esb.store.operator.message_queries import Journey
 from esb.store.outbox.rows import HELD_STATES
 from esb.store.records import NO_CASE

@@ -16,8 +16,8 @@ from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import SendAgainRequest
 from esb.admin.serializers import WithNext
 from esb.routing.dry_run.failed_deliveries import DeliveryTrial
-from esb.store import OperatorAction
 from esb.store.operator import message_queries, replay_runs, send_again
+from esb.store.operator.dead_letters import OperatorAction
 
 _NOT_THE_LAST: Final = "it is not delivered, or was sent again already"
 _REFUSALS: Final = {

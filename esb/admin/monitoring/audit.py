@@ -18,10 +18,10 @@ from esb.admin.serializers import format_time
 from esb.admin.store_access import Query
 from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.locations import bus_data_folder
-from esb.store import open_reader
 from esb.store.operator import journal_chain
 from esb.store.operator.journal_chain import Link, Record
 from esb.store.operator.journal_check import STEP_RECORDS, Progress, verify_step
+from esb.store.reader import open_reader
 from esb.store.sqlite.open_checks import DATABASE_NAME
 
 T = TypeVar("T")

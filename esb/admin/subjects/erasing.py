@@ -21,8 +21,8 @@ from esb.config.model import Config
 from esb.config.sections.part_keys import part_keys
 from esb.errors import StoreError, counted
 from esb.runtime.erasures import Outcome
-from esb.store import OperatorAction
 from esb.store.operator import message_keys
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.message_queries import DeliveryRow
 from esb.store.subjects import erasure, remains, traces
 from esb.store.subjects.batch_responses import without_response

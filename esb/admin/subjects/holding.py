@@ -14,8 +14,7 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
 from esb.admin.subjects.requests import HoldRequest, ReleaseHoldRequest, parse_subject, require_store
 from esb.errors import Conflict
-from esb.store import OperatorAction
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox.transaction import Transaction
 from esb.store.subjects import holds
 from esb.store.subjects.holds import MAX_HOLDS, Hold

@@ -7,8 +7,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, BusNotRunning, check_name
 from esb.admin.request_types import Action, ActionWithReason
 from esb.runtime.erasures import Erasures
-from esb.store import Store
 from esb.store.operator import message_keys
+from esb.store.store import Store
 from esb.store.subjects.subject import Subject
 
 MAX_SUBJECT_CHARS = 1000

@@ -27,8 +27,9 @@ from esb.config.sections.case_file import NAME_SEPARATOR
 from esb.errors import ConfigError, EsbError, counted
 from esb.routing.dry_run.replan import Replanner
 from esb.runtime.table_changes import TableConflict
-from esb.store import HeldQueue, OperatorAction
 from esb.store.operator.dead_letter_queries import DeadLetter
+from esb.store.operator.dead_letters import OperatorAction
+from esb.store.operator.message_queries import HeldQueue
 from esb.store.operator.table_history import TableChange
 
 

@@ -25,8 +25,8 @@ from esb.admin.tables.trial import open_version, running_replanner
 from esb.config.stored_tables import version_of
 from esb.errors import Busy
 from esb.runtime.table_changes import TableConflict, apply_change, report_trouble
-from esb.store import OperatorAction
 from esb.store.operator import drafts, table_history
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.table_history import TableChange, pack_contents
 
 MAX_RECORDED_ROWS: Final = 50

@@ -19,9 +19,8 @@ from esb.admin.tables.responses import CellProblem, ChangeCounts, DraftJson, Dra
 from esb.admin.tables.rights import may_approve, open_table
 from esb.admin.tables.table import Row, Table, search_texts
 from esb.runtime.table_changes import TableConflict
-from esb.store import OperatorAction
 from esb.store.operator import drafts
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.store.outbox.transaction import Transaction
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"

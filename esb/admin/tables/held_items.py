@@ -29,8 +29,8 @@ from esb.routing.dry_run.impact import FAILED_STATES
 from esb.routing.dry_run.replan import Replanner, ReplanResult
 from esb.routing.previews import previewing
 from esb.routing.row_use import MissedRow
-from esb.store import HeldQueue, Selection
-from esb.store.operator.dead_letter_queries import DeadLetter, read_dead_letters
+from esb.store.operator.dead_letter_queries import DeadLetter, Selection, read_dead_letters
+from esb.store.operator.message_queries import HeldQueue
 
 T = TypeVar("T")
 MAX_SEARCHED, MAX_EXAMPLES = 200, 5

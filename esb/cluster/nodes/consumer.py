@@ -22,10 +22,10 @@ from esb.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, Wir
 from esb.delivery.flow_control import FlowControl
 from esb.delivery.outbox_relay import PrefetchWindow, ReadyRows
 from esb.errors import DecodeError
-from esb.store import Store
 from esb.store.cluster.broker_sent import SendingState
 from esb.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
 from esb.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.store.store import Store
 from esb.store.write_retry import write_until_done
 
 log = logging.getLogger("esb.cluster")

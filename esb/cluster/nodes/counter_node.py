@@ -21,9 +21,9 @@ from esb.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.cluster.rabbitmq.interfaces import Disconnected
 from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import Busy, DecodeError, EsbError, describe
-from esb.store import Store
 from esb.store.counters import numbers
 from esb.store.counters.requests import CounterReply, CounterRequest, Merge, serve
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

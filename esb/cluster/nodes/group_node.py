@@ -47,11 +47,11 @@ from esb.plugin.option_types import Size
 from esb.routing.component_services import BusServices
 from esb.routing.reply_correlation import PendingReplies
 from esb.routing.stateful.aggregation_state import Arrival
-from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.outbox.aggregates import GroupKey
 from esb.store.records import NewDelivery
 from esb.store.sealed_files import DEAD_FRAMES_FOLDER, seal_for
+from esb.store.store import Store
 from esb.store.write_retry import write_until_done
 
 log = logging.getLogger("esb.cluster")

@@ -18,9 +18,9 @@ from esb.cluster.rabbitmq.interfaces import Broker, Disconnected, ReceivedFrame,
 from esb.cluster.rabbitmq.topology import PartitionedQueue
 from esb.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_METADATA_BYTES
 from esb.errors import EsbError, describe
-from esb.store import Store
 from esb.store.cluster import cluster_keys
 from esb.store.cluster.cluster_keys import ClusterKey
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

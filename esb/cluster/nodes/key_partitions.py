@@ -21,9 +21,9 @@ from esb.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.cluster.rabbitmq.topology import Topology, partition_of
 from esb.errors import StoreError, describe
-from esb.store import Store
 from esb.store.outbox import aggregates
 from esb.store.outbox.aggregates import GroupKey
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

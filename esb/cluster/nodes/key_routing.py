@@ -28,10 +28,10 @@ from esb.plugin.remote_steps import Answer
 from esb.routing.planner import Planner
 from esb.routing.stateful.aggregation_state import Arrival
 from esb.routing.stateful.resume import OWNED_FOLD
-from esb.store import Store
 from esb.store.cluster import key_owner_messages
 from esb.store.cluster.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+from esb.store.store import Store
 
 if TYPE_CHECKING:
     from esb.cluster.nodes.key_partitions import KeyPartitions

@@ -16,8 +16,8 @@ from esb.cluster.rabbitmq.control_messages import MAX_BODY_BYTES, VERSION, News,
 from esb.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage, Disconnected
 from esb.delivery.flow_control import BY_TIME
 from esb.errors import DecodeError, EsbError, describe
-from esb.store import Store
 from esb.store.cluster import members
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

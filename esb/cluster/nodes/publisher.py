@@ -31,11 +31,11 @@ from esb.delivery.flow_control import FlowControl, Pause
 from esb.delivery.outbox_relay import PrefetchWindow
 from esb.errors import StoreError, describe
 from esb.routing.log_extras import about_delivery
-from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.outbox import delivery_batches
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import StoredDelivery
+from esb.store.store import Store
 from esb.store.write_retry import write_until_done
 
 log = logging.getLogger("esb.cluster")

@@ -26,10 +26,10 @@ from esb.cluster.rabbitmq.wire_format import (
     WireDelivery,
 )
 from esb.errors import EsbError, describe
-from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.outbox.transaction import Transaction
 from esb.store.records import SettlementResult
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

@@ -16,12 +16,12 @@ from esb.config.model import ReplySpec, TargetSpec
 from esb.delivery.outbox_relay import PrefetchWindow
 from esb.errors import StoreError, describe
 from esb.routing.reply_correlation import PendingReplies, decode_reply
-from esb.store import Store
 from esb.store.cluster import broker_sent
 from esb.store.cluster.broker_sent import SendingState, SentRow
 from esb.store.outbox.rows import MAYBE_SENT_NOTE
 from esb.store.outbox.transaction import read_deliveries
 from esb.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

@@ -26,10 +26,10 @@ from esb.cluster.rabbitmq.topology import Topology
 from esb.errors import EsbError, StoreError, describe
 from esb.ingress.topic_subscriptions import SubscriptionReader
 from esb.plugin.interfaces import Events, Incoming
-from esb.store import Store
 from esb.store.cluster import refused_events
 from esb.store.outbox.topic_events import Event, SubscriptionSpec, read_event
 from esb.store.sqlite.body_file import BodyFile
+from esb.store.store import Store
 
 log = logging.getLogger("esb.cluster")
 

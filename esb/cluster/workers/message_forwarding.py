@@ -18,11 +18,11 @@ from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
 from esb.ingress.forwarding import KnownOutcome
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply, Version
-from esb.store import Store
 from esb.store.outbox.idempotency import key_scope, stored_payload
 from esb.store.records import Acceptance
 from esb.store.sqlite.body_file import BodyFile, StoredBody
 from esb.store.sqlite.body_files import MAX_INLINE_BYTES
+from esb.store.store import Store
 
 
 class ForwardedMessage(Struct, frozen=True, kw_only=True):

@@ -23,8 +23,8 @@ from esb.cluster.workers.other_positions import read_all_positions
 from esb.cluster.workers.worker_group import WorkerGroup
 from esb.errors import Busy, StoreError
 from esb.plugin.interfaces import Accept, PlanResult
-from esb.store import Store
 from esb.store.records import SenderStatus
+from esb.store.store import Store
 
 _decode_request = msgspec.msgpack.Decoder(WorkerRequest | CounterCall).decode
 

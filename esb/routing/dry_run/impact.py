@@ -28,9 +28,9 @@ from esb.plugin.watchdog import Watchdog
 from esb.routing.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.routing.dry_run.seen_messages import SeenMessages
 from esb.routing.previews import previewing
-from esb.store import open_reader
 from esb.store.outbox.engine_queries import messages_with_answers, read_newest
 from esb.store.outbox.rows import fingerprint
+from esb.store.reader import open_reader
 from esb.store.records import NewDelivery, OpenMessage
 from esb.store.sqlite.body_file import body_file_of
 

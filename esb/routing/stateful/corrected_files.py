@@ -16,10 +16,10 @@ from esb.errors import MessageError
 from esb.routing.stateful.part_reader import MOVED_PARTS, PartReader
 from esb.routing.stateful.reader_thread import ReaderThread
 from esb.routing.stateful.row_likeness import Rows, is_reformatted
-from esb.store import Store
 from esb.store.outbox import faulty_files
 from esb.store.outbox.faulty_files import FaultyFile, split_digests
 from esb.store.records import DuplicatePolicy, NewMessage, OpenMessage, file_name
+from esb.store.store import Store
 
 SAMPLE_ROWS, SAMPLE_BYTES = 200, 16_384
 """The beginning of a file by which earlier files are looked up."""

@@ -16,11 +16,11 @@ from esb.plugin.watchdog import Watchdog
 from esb.routing.planner import Planner
 from esb.routing.spans import Tracer, ending
 from esb.routing.stateful.resume import OWNED_FOLD
-from esb.store import Store
 from esb.store.outbox import engine_queries
 from esb.store.records import OpenMessage, Progress, StoredDelivery
 from esb.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
 from esb.store.stages import Stage
+from esb.store.store import Store
 from esb.store.unsaved_messages import SendUnsaved
 
 _SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}

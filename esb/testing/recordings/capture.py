@@ -18,9 +18,9 @@ from esb.plugin.interfaces import Codec
 from esb.plugin.members import CodecMembers
 from esb.redaction import is_login_header
 from esb.routing.component_services import BusServices
-from esb.store import open_reader
 from esb.store.operator import recent_traffic
 from esb.store.outbox.engine_queries import body_sha256
+from esb.store.reader import open_reader
 from esb.store.sqlite.body_files import BodyFiles
 from esb.store.sqlite.locations import find_stores
 from esb.testing.recordings.anonymizer import Anonymizer

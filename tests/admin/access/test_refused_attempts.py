@@ -17,7 +17,7 @@ from esb.auth import new_key
 from esb.clock import VirtualClock
 from esb.errors import StoreFull
 from esb.runtime.refusal_journal import MAX_ACTORS, MAX_RECORDS, PERIOD_S, RefusalJournal
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 CONFIG = 'esb = 1\n[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
 CONFIG += 'owner = "Sales"\n'

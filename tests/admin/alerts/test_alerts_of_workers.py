@@ -12,8 +12,8 @@ from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.waiting import until
 
-from esb.store import open_reader
 from esb.store.operator.alert_incidents import read_incidents
+from esb.store.reader import open_reader
 from esb.store.sqlite.locations import worker_folder
 
 pytestmark = pytest.mark.slow

@@ -18,8 +18,7 @@ from esb.admin.page.audit import PAGE_ROWS, fold_repeats
 from esb.admin.page.configuration import SECTIONS_OF_PAGE
 from esb.admin.page.target import estimate_end
 from esb.config.sections.config_files import ConfigFiles
-from esb.store import OperatorAction
-from esb.store.operator.dead_letters import log_action
+from esb.store.operator.dead_letters import OperatorAction, log_action
 from esb.testing.pytest_plugin import Peer
 
 

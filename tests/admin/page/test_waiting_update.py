@@ -17,8 +17,8 @@ from esb.admin.changes.outdated_warning import CHECK_S, watch_outdated
 from esb.admin.changes.waiting_report import describe_report
 from esb.config.loader import load
 from esb.errors import MaybeSent
-from esb.store import OperatorAction
 from esb.store.operator import config_history
+from esb.store.operator.dead_letters import OperatorAction
 
 RESUME = "/ui/targets/erp/resume"
 ORDERED = CONFIG.replace('\nmemory = "', '\norder_by = "{body.plant}"\nmemory = "')

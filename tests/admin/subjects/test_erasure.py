@@ -15,9 +15,9 @@ from support.waiting import until
 
 from esb import Delivery, Rejected
 from esb.admin.request_parsing import BadRequest, UnknownName
-from esb.store import OperatorAction
 from esb.store.encryption.key_names import read_names
 from esb.store.operator import dead_letters, journal_check, message_queries
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.sqlite import purge
 from esb.testing.harness import Harness
 

@@ -11,7 +11,7 @@ from support.table_bus import CONFIG, PLANTS, open_table_bus
 from esb.config.locations import differs_from_disk
 from esb.routing.dry_run.impact import impact_on
 from esb.runtime import config_versions, table_changes
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 
 CHANGED = PLANTS.replace(b"Bonn", b"Ulm")
 

@@ -12,8 +12,8 @@ from support.waiting import until
 from esb.config.locations import rejection_reason
 from esb.plugin.on_demand import table_writer
 from esb.runtime import canary_control, config_versions
-from esb.store import OperatorAction
 from esb.store.operator import old_configs
+from esb.store.operator.dead_letters import OperatorAction
 
 
 def action(what):

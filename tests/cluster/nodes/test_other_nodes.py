@@ -22,11 +22,13 @@ from esb.cluster.rabbitmq.wire_format import DeliveryReceipt, decode_deliveries,
 from esb.errors import Rejected, StoreError, StoreFull
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Reply
-from esb.store import OperatorAction, Selection, Store
 from esb.store.cluster import broker_sent
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.store.outbox import topic_events
 from esb.store.records import Settlement, SettlementResult
+from esb.store.store import Store
 
 URL = "amqp://127.0.0.1:1/"
 QUEUE = "g.target.erp"

@@ -17,8 +17,9 @@ from support.waiting import be_slow, delay_fault, pace, until
 
 from esb.cluster.nodes.group_node import GroupNode
 from esb.errors import Rejected, StoreError, Unavailable
-from esb.store import OperatorAction, Selection
 from esb.store.operator import dead_letters
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.startup import StartReport
 from esb.testing.harness import Double
 

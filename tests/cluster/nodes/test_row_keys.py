@@ -17,7 +17,8 @@ from support.waiting import until
 
 from esb.errors import StepTimeout
 from esb.routing.stateful.part_reader import PartReader
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 
 ACTION = OperatorAction(what="test")
 ROWS = PLAIN.replace('{{ read = "json" }}', '{{ read = "csv" }}, {{ split = "rows", once = "{{body.id}}" }}')

@@ -21,7 +21,7 @@ from esb.runtime import canary_control as canary
 from esb.runtime.bus import Bus, open_bus
 from esb.runtime.canary_trial import CanaryTrial
 from esb.runtime.config_versions import promote, promote_proven
-from esb.store import OperatorAction
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.sqlite.locations import worker_folder
 from esb.testing.harness import Double, with_doubles, write_config
 

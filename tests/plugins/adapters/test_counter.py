@@ -9,8 +9,9 @@ from support import held_items
 from support.interchanges import HEAD, ship
 
 from esb.routing.dry_run.impact import impact_on
-from esb.store import OperatorAction, Selection
 from esb.store.counters import numbers
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 ENRICH = '{ enrich = "number", with = "{body.company}", into = "body.number" }'

@@ -15,7 +15,8 @@ from esb.plugin.interfaces import Reply
 from esb.plugin.watchdog import Watchdog
 from esb.routing.dry_run.failed_deliveries import read_stored, try_stored
 from esb.routing.dry_run.replan import open_replanner
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 HEAD = """esb = 1

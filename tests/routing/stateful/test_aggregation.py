@@ -23,8 +23,9 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, Selection
 from esb.store.operator import dead_letters
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.records import NewMessage, Stored
 from esb.store.startup import StartReport
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config

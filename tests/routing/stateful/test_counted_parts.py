@@ -19,7 +19,9 @@ from esb.config.loader import load
 from esb.config.locations import save_last_good
 from esb.errors import StoreError
 from esb.routing.stateful import part_reader
-from esb.store import OperatorAction, Selection, unsaved_messages
+from esb.store import unsaved_messages
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.operator.restored_copy import save_file_numbers
 from esb.testing.harness import open_config_harness, open_harness, write_config
 

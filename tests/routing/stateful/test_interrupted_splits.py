@@ -11,7 +11,8 @@ from support import held_items
 from esb.errors import StepTimeout
 from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS, PartReader
 from esb.routing.stateful.stage_context import StageContext
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.testing.harness import Harness, open_harness
 

@@ -10,7 +10,8 @@ from esb_plugins.steps.gather import Gather
 from support import held_items
 
 from esb.routing.stateful import large_groups
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 ITEMS = [{f"k{number}": "x" * 30_000} for number in range(5)]

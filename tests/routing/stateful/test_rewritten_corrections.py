@@ -11,7 +11,8 @@ from support import held_items
 from esb.cluster.workers.ownership import group_routes
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness, write_config
 
 CONFIG = """

@@ -10,7 +10,9 @@ from esb_plugins.file_kit.rejected_rows import format_rejected
 from support import held_items
 
 from esb.cluster.workers.ownership import group_routes
-from esb.store import HeldQueue, OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
+from esb.store.operator.message_queries import HeldQueue
 from esb.testing.harness import Harness, open_harness
 
 ACTION = OperatorAction(what="test")

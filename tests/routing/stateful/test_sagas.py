@@ -17,7 +17,8 @@ from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.routing.dry_run.explain import example_message, explain
 from esb.routing.dry_run.replan import open_replanner
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.store.outbox.engine_queries import stored_messages
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from support import held_items
 
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """

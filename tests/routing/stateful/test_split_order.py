@@ -11,7 +11,7 @@ from support.waiting import be_slow, until
 
 from esb.errors import StoreError
 from esb.routing.stateful.splitter import Splitter
-from esb.store import Store
+from esb.store.store import Store
 from esb.testing.harness import open_harness
 
 CONFIG = """[route.r]

@@ -12,7 +12,8 @@ from msgspec import Struct
 from support import held_items
 
 from esb import Component, Decoded, DecodeError, Part, hook
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

@@ -26,7 +26,8 @@ from esb.ingress import send_first
 from esb.ingress.acceptor import Acceptor
 from esb.plugin.interfaces import Incoming
 from esb.runtime.bus import Bus
-from esb.store import Store, unsaved_messages
+from esb.store import unsaved_messages
+from esb.store.store import Store
 
 SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
 

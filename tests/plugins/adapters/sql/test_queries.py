@@ -19,7 +19,8 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.routing.dry_run.explain import example_message, explain
 from esb.routing.dry_run.replan import open_replanner
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 INSERT = 'statement = "INSERT INTO t (name) VALUES (:name) RETURNING id"\nrows = "one"'

@@ -9,7 +9,8 @@ from support import held_items
 
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import UnreadableValue
-from esb.store import OperatorAction, Selection
+from esb.store.operator.dead_letter_queries import Selection
+from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import open_harness
 
 CONFIGURATION = """
