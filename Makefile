@@ -46,7 +46,7 @@ test-rest: $(BYTECODE)
 
 # The long crash tests run on RabbitMQ 4 in `make soak`.
 # These tests mostly wait, and one process needs the fewest brokers.
-test-rabbitmq-4: OF := tests/plugins tests/admin tests/cluster/rabbitmq tests/cluster/nodes
+test-rabbitmq-4: OF := tests/plugins tests/admin tests/features/cluster/rabbitmq tests/features/cluster/nodes
 test-rabbitmq-4: $(BYTECODE)
 	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) \
 		--ignore-glob '*/test_cluster_crash.py' --ignore-glob '*/test_three_brokers_crash.py'
@@ -143,8 +143,8 @@ $(DEV): pyproject.toml .ci/requirements-dev.lock
 
 # Compiles the tests once, in two halves side by side. Otherwise each process of pytest would compile all of them.
 $(BYTECODE): $(DEV)
-	@$(COLLECT) tests/plugins tests/config tests/store tests/routing & \
-		$(COLLECT) --ignore tests/plugins --ignore tests/config --ignore tests/store --ignore tests/routing; wait
+	@$(COLLECT) tests/plugins tests/config tests/engine/store tests/engine/routing & \
+		$(COLLECT) --ignore tests/plugins --ignore tests/config --ignore tests/engine/store --ignore tests/engine/routing; wait
 	@touch $@
 
 # mypy sees the folder `plugins` under the name it is installed by.

@@ -34,9 +34,9 @@ from pamqp import commands
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
+from esb.engine import gc_tuning as garbage
+from esb.engine.bus import open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime import gc_tuning as garbage
-from esb.runtime.bus import open_bus
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "tests"))

@@ -20,9 +20,9 @@ import uvloop
 
 from esb import Incoming
 from esb.config.loader import load
+from esb.engine.bus import open_bus
+from esb.engine.gc_tuning import tune_gc
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import open_bus
-from esb.runtime.gc_tuning import tune_gc
 
 CONFIG = """
 esb = 2

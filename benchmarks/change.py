@@ -22,16 +22,16 @@ from workloads import ORDER
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import save_last_good
+from esb.engine.bus import open_bus
+from esb.engine.routing.compiled_route import RouteCompiler
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.staged.part_reader import stored_message
+from esb.engine.store.outbox.engine_queries import read_newest, stored_messages
+from esb.engine.store.reader import open_reader
+from esb.engine.store.records import NewBody
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
-from esb.routing.compiled_route import RouteCompiler
-from esb.routing.component_services import BusServices
-from esb.routing.plan_registry import compile_planners
-from esb.routing.stateful.part_reader import stored_message
-from esb.runtime.bus import open_bus
-from esb.store.outbox.engine_queries import read_newest, stored_messages
-from esb.store.reader import open_reader
-from esb.store.records import NewBody
 
 ESB = str(Path(sys.executable).parent / "esb")
 RUNS = 3

@@ -27,13 +27,13 @@ from esb_plugins.adapters.memory import acceptors
 from msgspec.structs import replace
 from workloads import CONFIG, ORDER, ROUTE
 
-import esb.cluster.nodes.consumer
-import esb.cluster.nodes.publisher
-import esb.cluster.nodes.receipts
+import esb.features.cluster.nodes.consumer
+import esb.features.cluster.nodes.publisher
+import esb.features.cluster.nodes.receipts
 from esb import Delivery, Incoming
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "tests"))
@@ -57,9 +57,9 @@ async def opened(stack: AsyncExitStack, folder: Path, url: str) -> Bus:
 
 def single() -> None:
     """One delivery a frame, many frames here at once."""
-    esb.cluster.nodes.publisher.MAX_FRAME_DELIVERIES = 1
-    esb.cluster.nodes.consumer.PREFETCH_FRAMES = 512
-    esb.cluster.nodes.receipts.MAX_FRAME_DELIVERIES = 1
+    esb.features.cluster.nodes.publisher.MAX_FRAME_DELIVERIES = 1
+    esb.features.cluster.nodes.consumer.PREFETCH_FRAMES = 512
+    esb.features.cluster.nodes.receipts.MAX_FRAME_DELIVERIES = 1
 
 
 class Taker:

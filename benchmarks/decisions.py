@@ -22,17 +22,17 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from esb.admin.dry_run.replan import Replanner, open_replanner
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.engine.routing.content_router import Router
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import DecisionEncoder, PlanContext
+from esb.engine.store.records import MessageState, NewBody
 from esb.expressions.case_list import Cases, SingleCase
 from esb.message.message import Headers, Message
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import Watchdog
-from esb.routing.content_router import Router
-from esb.routing.dry_run.replan import Replanner, open_replanner
-from esb.routing.planner import Planner
-from esb.routing.step_runner import DecisionEncoder, PlanContext
-from esb.store.records import MessageState, NewBody
 
 ESB = str(Path(sys.executable).parent / "esb")
 STARTS = 9

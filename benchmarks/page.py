@@ -27,7 +27,7 @@ from typing import Any
 import aiohttp
 from onebox import ESB, HERE, Served, free_port, median, run, wait_ready
 
-from esb.admin.page.site import PAGES
+from esb.features.page.site import PAGES
 
 ROUTES, TARGETS, HISTORY_HOURS = 500, 20, 48
 TABLE_ROWS, TABLE_PAGE = 50_000, "/ui/tables/plants.csv"

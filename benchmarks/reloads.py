@@ -21,11 +21,11 @@ from workloads import CONFIG, ORDER, ROUTE
 
 from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
+from esb.engine.gc_tuning import building_config, tune_gc
+from esb.engine.reload import switch_config
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.gc_tuning import building_config, tune_gc
-from esb.runtime.reload import switch_config
 
 SECONDS = 3.0
 TURNS = 5

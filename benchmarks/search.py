@@ -22,10 +22,10 @@ from esb.admin.messages.search import search_messages
 from esb.admin.store_access import open_read_access
 from esb.config.loader import load
 from esb.config.model import Config
+from esb.engine.store.outbox.rows import pack
+from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.open_checks import PAGE_BYTES
 from esb.plugin.registry import load_plugins
-from esb.store.outbox.rows import pack
-from esb.store.sqlite import migrations
-from esb.store.sqlite.open_checks import PAGE_BYTES
 
 BAR_MS = 300
 START = 1_700_000_000

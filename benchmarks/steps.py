@@ -32,15 +32,15 @@ from lxml import etree
 from msgspec import Struct
 from workloads import ORDER
 
+from esb.admin.dry_run.replan import open_replanner
 from esb.cli import logging_setup as logs
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.engine.routing.planner import Planner
+from esb.engine.store.records import NewBody
 from esb.message.message import Headers, Message
 from esb.plugin.registry import Registry, load_plugins
 from esb.plugin.watchdog import Watchdog
-from esb.routing.dry_run.replan import open_replanner
-from esb.routing.planner import Planner
-from esb.store.records import NewBody
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 BAR = 30.0

@@ -17,12 +17,12 @@ from pathlib import Path
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.routing.compiled_route import RouteCompiler
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.store.records import NewBody
 from esb.message.message import Headers, Message
 from esb.plugin.registry import load_plugins
-from esb.routing.compiled_route import RouteCompiler
-from esb.routing.component_services import BusServices
-from esb.routing.plan_registry import compile_planners
-from esb.store.records import NewBody
 
 ESB = str(Path(sys.executable).parent / "esb")
 RUNS = 3

@@ -21,11 +21,11 @@ from esb_plugins.formats.xml.codec import XmlCodec
 from group_commit import GroupCommit
 
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
+from esb.engine.gc_tuning import tune_gc
+from esb.engine.store.outbox.transaction import Transaction
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.gc_tuning import tune_gc
-from esb.store.outbox.transaction import Transaction
 
 PRODUCERS = 256
 LINES = "".join(f"<Line><Sku>A-{n}</Sku><Qty>{n}</Qty><Price>19.90</Price></Line>" for n in range(1, 11))
@@ -154,8 +154,8 @@ async def backlog(waiting: int, count: int) -> dict[str, object]:
 
 async def fill(bus: Bus, waiting: int) -> None:
     """Waiting rows by way of the store, without planning each."""
+    from esb.engine.store.records import Acceptance, NewBody, NewDelivery, NewMessage
     from esb.message.ids import new_uid
-    from esb.store.records import Acceptance, NewBody, NewDelivery, NewMessage
 
     async def some(count: int) -> None:
         for _ in range(count):

@@ -12,13 +12,13 @@ from esb.admin.messages.backlog import Backlog
 from esb.admin.messages.past_configs import LoadedConfig, PastConfigs
 from esb.admin.request_parsing import BusNotRunning, check_name
 from esb.admin.request_types import Unmasking
+from esb.admin.store import dead_letters, message_queries
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.route_figures import AcceptedCounter
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
-from esb.routing.content_router import Router
-from esb.runtime.bus import Bus
-from esb.store.operator import dead_letters, message_queries
-from esb.store.operator.dead_letters import OperatorAction
-from esb.store.operator.route_figures import AcceptedCounter
+from esb.engine.bus import Bus
+from esb.engine.routing.content_router import Router
 
 T = TypeVar("T")
 

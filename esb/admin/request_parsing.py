@@ -10,12 +10,12 @@ from typing import Any, Final
 import msgspec
 
 from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, SelectingAll
+from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.message_queries import QUEUE_STATES, HeldQueue
 from esb.config.toml.diagnostics import suggest_word
 from esb.errors import EsbError
 from esb.message.scalar_format import read_moment
-from esb.store.operator.dead_letter_queries import Selection
-from esb.store.operator.dead_letters import OperatorAction
-from esb.store.operator.message_queries import QUEUE_STATES, HeldQueue
 
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
 ONLY_ROUTES: Final = "only_routes"

@@ -4,7 +4,7 @@ derived from these types. A mapping in `Annotated` adds to the field's JSON Sche
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Annotated, Literal, NotRequired, Required, TypedDict
 
-from esb.store.operator.message_queries import HeldQueue
+from esb.admin.store.message_queries import HeldQueue
 
 Flag = Literal["1"]
 Count = Annotated[int, {"minimum": 1, "maximum": 10000}]

@@ -10,7 +10,7 @@ from typing import Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
-from esb.store.operator import dead_letter_queries, message_queries
+from esb.admin.store import dead_letter_queries, message_queries
 
 
 class TextRedactor(Protocol):

@@ -11,13 +11,13 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from esb.admin.request_parsing import BusNotRunning
+from esb.engine.store.outbox.engine_queries import body_sha256
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.store import Store
 from esb.errors import BodyDamaged
 from esb.message.encoding import cut_bytes
-from esb.store.outbox.engine_queries import body_sha256
-from esb.store.outbox.transaction import Transaction
-from esb.store.reader import open_reader
-from esb.store.sqlite.body_files import BodyFiles
-from esb.store.store import Store
 
 T = TypeVar("T")
 
@@ -26,13 +26,13 @@ BEGINNING_BYTES = 64_000
 
 
 class Query(Protocol):
-    """Runs a query function of esb.store and returns its result."""
+    """Runs a query function and returns its result."""
 
     async def __call__(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T: ...
 
 
 class StoreAccess(Struct, frozen=True, kw_only=True):
-    """`query` runs a read function of esb.store; `act` runs one transaction and is None when the store is read-only;
+    """`query` runs a read function; `act` runs one transaction and is None when the store is read-only;
     `backup` copies the store into a folder. `node` is the id of the store, `store` the store itself where this
     process has it open."""
 

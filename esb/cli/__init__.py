@@ -14,78 +14,88 @@ from esb.errors import StoreKeyMissing
 
 
 class CommandEntry(NamedTuple):
-    """A command as `MODULE:FUNCTION` in `esb.cli`, and its line in `esb --help`."""
+    """A command as `MODULE:FUNCTION` in `esb`, and its line in `esb --help`."""
 
     function: str
     about: str
 
 
 COMMANDS = {
-    "run": CommandEntry("run:run", "Run the bus"),
-    "check": CommandEntry("check:check", "Check the configuration and list all errors"),
-    "fmt": CommandEntry("fmt:fmt", "Format the configuration"),
-    "render": CommandEntry("render:render", "Print the complete configuration with the origin of each value"),
-    "graph": CommandEntry("render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
-    "catalog": CommandEntry("catalog:catalog", "Write a static site of all routes"),
-    "init": CommandEntry("init:init", "Create a small working project"),
-    "new": CommandEntry("new:new", "Add a route from a template"),
-    "apply": CommandEntry("apply_rollback:apply", "Show what the changed files would do, ask, and apply them"),
-    "approve": CommandEntry("apply_rollback:approve", "Sign a plan with your key"),
-    "history": CommandEntry("apply_rollback:history", "List the configurations that have run, and who applied them"),
-    "rollback": CommandEntry("apply_rollback:rollback", "Go back to the previous configuration"),
-    "tables": CommandEntry("tables:tables", "Show and change routing tables, lookups and holidays"),
-    "canary": CommandEntry("canary:canary", "Test another configuration on a share of the messages"),
-    "compare": CommandEntry("compare:compare", "Compare the responses of an old and a new target"),
-    "send": CommandEntry("send:send", "Send a file to a route"),
-    "test": CommandEntry("test:test", "Run the tests of the configuration"),
-    "record": CommandEntry("record:record", "Save the traffic of a route or target, without personal data"),
-    "mock": CommandEntry("mock:mock", "Simulate a target, or play recorded traffic"),
-    "explain": CommandEntry("explain:explain", "Explain the route of a message step by step"),
-    "plan": CommandEntry("plan:plan", "Show what a changed configuration would do"),
-    "eval": CommandEntry("eval_convert:evaluate", "Evaluate an expression on a file"),
-    "convert": CommandEntry("eval_convert:convert", "Convert a file to another format"),
-    "status": CommandEntry("status:status", "Show routes, targets, waiting deliveries and problems"),
-    "top": CommandEntry("top:top", "Show the overview with rates, updated until Ctrl-C"),
-    "report": CommandEntry("report:report", "Report on a period: volume, failures, causes, delays"),
-    "account": CommandEntry("status:account", "Check that every accepted message has an outcome or waits"),
-    "alerts": CommandEntry("alerts:alerts", "List the incidents of the alerts, or send a test notification"),
-    "quality": CommandEntry("quality:quality", "Show the data quality of each route"),
-    "messages": CommandEntry("messages:messages", "List the newest messages, or show one"),
-    "tail": CommandEntry("messages:tail", "Show new messages as they arrive"),
-    "trace": CommandEntry("messages:trace", "Show the way of one message over all nodes"),
-    "waiting": CommandEntry("waiting:waiting", "List waiting deliveries and the reasons"),
-    "actions": CommandEntry("actions:actions", "List the journal of actions: who did what, and why"),
-    "audit": CommandEntry("audit:audit", "List, verify and export the journal as a hash chain"),
-    "sources": CommandEntry("sources:sources", "Show the position and lag of sources, or reset a position"),
-    "topics": CommandEntry("topics:topics", "List topics and their subscriptions"),
-    "counters": CommandEntry("counters:counters", "Show or set the counters of control numbers and other numbers"),
-    "acks": CommandEntry("acks:acks", "List interchanges that are refused or not acknowledged, or close them"),
-    "dead": CommandEntry("dead_letters:dead", "Dead letters: deliveries that failed permanently"),
-    "parked": CommandEntry("dead_letters:parked", "Parked deliveries and messages: they wait for a decision"),
-    "quarantine": CommandEntry("dead_letters:quarantine", "Messages with invalid data"),
-    "replays": CommandEntry("replays:replays", "Show the progress of replays, or stop one"),
-    "now": CommandEntry("operate:now", "Retry all waiting deliveries of a target now"),
-    "reclaim": CommandEntry("operate:reclaim", "Send deliveries again that the broker has lost"),
-    "pause": CommandEntry("operate:pause", "Pause a target or a route"),
-    "resume": CommandEntry("operate:resume", "Resume a target or a route"),
-    "drain": CommandEntry("operate:drain", "Close the sources and finish deliveries in progress"),
-    "nodes": CommandEntry("nodes:nodes", "List the nodes of the group, or remove one"),
-    "probe": CommandEntry("operate:probe", "Test the connection to a target without sending"),
-    "backup": CommandEntry("backup_restore:backup", "Back up the store while the bus runs"),
-    "restore": CommandEntry("backup_restore:restore", "Restore a backup"),
-    "subject": CommandEntry("subject:subject", "Find, export or erase the data of one person, or put it on hold"),
-    "plugin": CommandEntry("plugin:plugin", "List, create and check plugins"),
-    "library": CommandEntry("library:library", "Copy shared templates, maps and plugins"),
-    "schemas": CommandEntry("schemas:schemas", "Download the schemas of a schema registry"),
-    "lookups": CommandEntry("lookups:lookups", "Read lookups from databases"),
-    "contracts": CommandEntry("contracts:contracts", "Compare versions of a contract"),
-    "key": CommandEntry("secrets:key", "Create API keys"),
-    "user": CommandEntry("users:user", "Make keys and password hashes for users"),
-    "secrets": CommandEntry("secrets:secrets", "List secrets without their values"),
-    "docs": CommandEntry("docs:docs", "Show a page of the manual, or explain an error code"),
-    "help": CommandEntry("help:show_help", "List all commands, or show the options of one"),
-    "page": CommandEntry("page:page", "Print a link that opens the web page"),
-    "doctor": CommandEntry("doctor:doctor", "Check the machine, the configuration and the store"),
+    "run": CommandEntry("cli.run:run", "Run the bus"),
+    "check": CommandEntry("cli.check:check", "Check the configuration and list all errors"),
+    "fmt": CommandEntry("cli.fmt:fmt", "Format the configuration"),
+    "render": CommandEntry("cli.render:render", "Print the complete configuration with the origin of each value"),
+    "graph": CommandEntry("cli.render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
+    "catalog": CommandEntry("features.catalog.commands:catalog", "Write a static site of all routes"),
+    "init": CommandEntry("cli.init:init", "Create a small working project"),
+    "new": CommandEntry("cli.new:new", "Add a route from a template"),
+    "apply": CommandEntry("cli.apply_rollback:apply", "Show what the changed files would do, ask, and apply them"),
+    "approve": CommandEntry("cli.apply_rollback:approve", "Sign a plan with your key"),
+    "history": CommandEntry(
+        "cli.apply_rollback:history", "List the configurations that have run, and who applied them"
+    ),
+    "rollback": CommandEntry("cli.apply_rollback:rollback", "Go back to the previous configuration"),
+    "tables": CommandEntry("features.tables.commands:tables", "Show and change routing tables, lookups and holidays"),
+    "canary": CommandEntry("features.canary.commands:canary", "Test another configuration on a share of the messages"),
+    "compare": CommandEntry("features.shadow.commands:compare", "Compare the responses of an old and a new target"),
+    "send": CommandEntry("cli.send:send", "Send a file to a route"),
+    "test": CommandEntry("cli.test:test", "Run the tests of the configuration"),
+    "record": CommandEntry("cli.record:record", "Save the traffic of a route or target, without personal data"),
+    "mock": CommandEntry("cli.mock:mock", "Simulate a target, or play recorded traffic"),
+    "explain": CommandEntry("cli.explain:explain", "Explain the route of a message step by step"),
+    "plan": CommandEntry("cli.plan:plan", "Show what a changed configuration would do"),
+    "eval": CommandEntry("cli.eval_convert:evaluate", "Evaluate an expression on a file"),
+    "convert": CommandEntry("cli.eval_convert:convert", "Convert a file to another format"),
+    "status": CommandEntry("cli.status:status", "Show routes, targets, waiting deliveries and problems"),
+    "top": CommandEntry("cli.top:top", "Show the overview with rates, updated until Ctrl-C"),
+    "report": CommandEntry("features.report.commands:report", "Report on a period: volume, failures, causes, delays"),
+    "account": CommandEntry("cli.status:account", "Check that every accepted message has an outcome or waits"),
+    "alerts": CommandEntry(
+        "features.alerts.commands:alerts", "List the incidents of the alerts, or send a test notification"
+    ),
+    "quality": CommandEntry("features.quality.commands:quality", "Show the data quality of each route"),
+    "messages": CommandEntry("cli.messages:messages", "List the newest messages, or show one"),
+    "tail": CommandEntry("cli.messages:tail", "Show new messages as they arrive"),
+    "trace": CommandEntry("cli.messages:trace", "Show the way of one message over all nodes"),
+    "waiting": CommandEntry("cli.waiting:waiting", "List waiting deliveries and the reasons"),
+    "actions": CommandEntry("cli.actions:actions", "List the journal of actions: who did what, and why"),
+    "audit": CommandEntry("cli.audit:audit", "List, verify and export the journal as a hash chain"),
+    "sources": CommandEntry("cli.sources:sources", "Show the position and lag of sources, or reset a position"),
+    "topics": CommandEntry("cli.topics:topics", "List topics and their subscriptions"),
+    "counters": CommandEntry(
+        "features.counters.commands:counters", "Show or set the counters of control numbers and other numbers"
+    ),
+    "acks": CommandEntry(
+        "features.counters.ack_commands:acks", "List interchanges that are refused or not acknowledged, or close them"
+    ),
+    "dead": CommandEntry("cli.dead_letters:dead", "Dead letters: deliveries that failed permanently"),
+    "parked": CommandEntry("cli.dead_letters:parked", "Parked deliveries and messages: they wait for a decision"),
+    "quarantine": CommandEntry("cli.dead_letters:quarantine", "Messages with invalid data"),
+    "replays": CommandEntry("features.replay.commands:replays", "Show the progress of replays, or stop one"),
+    "now": CommandEntry("cli.operate:now", "Retry all waiting deliveries of a target now"),
+    "reclaim": CommandEntry("cli.operate:reclaim", "Send deliveries again that the broker has lost"),
+    "pause": CommandEntry("cli.operate:pause", "Pause a target or a route"),
+    "resume": CommandEntry("cli.operate:resume", "Resume a target or a route"),
+    "drain": CommandEntry("cli.operate:drain", "Close the sources and finish deliveries in progress"),
+    "nodes": CommandEntry("features.cluster.commands:nodes", "List the nodes of the group, or remove one"),
+    "probe": CommandEntry("cli.operate:probe", "Test the connection to a target without sending"),
+    "backup": CommandEntry("cli.backup_restore:backup", "Back up the store while the bus runs"),
+    "restore": CommandEntry("cli.backup_restore:restore", "Restore a backup"),
+    "subject": CommandEntry(
+        "features.erasure.commands:subject", "Find, export or erase the data of one person, or put it on hold"
+    ),
+    "plugin": CommandEntry("cli.plugin:plugin", "List, create and check plugins"),
+    "library": CommandEntry("cli.library:library", "Copy shared templates, maps and plugins"),
+    "schemas": CommandEntry("cli.schemas:schemas", "Download the schemas of a schema registry"),
+    "lookups": CommandEntry("features.sql_lookups.commands:lookups", "Read lookups from databases"),
+    "contracts": CommandEntry("cli.contracts:contracts", "Compare versions of a contract"),
+    "key": CommandEntry("cli.secrets:key", "Create API keys"),
+    "user": CommandEntry("cli.users:user", "Make keys and password hashes for users"),
+    "secrets": CommandEntry("cli.secrets:secrets", "List secrets without their values"),
+    "docs": CommandEntry("cli.docs:docs", "Show a page of the manual, or explain an error code"),
+    "help": CommandEntry("cli.help:show_help", "List all commands, or show the options of one"),
+    "page": CommandEntry("features.page.commands:page", "Print a link that opens the web page"),
+    "doctor": CommandEntry("cli.doctor:doctor", "Check the machine, the configuration and the store"),
 }
 
 
@@ -100,7 +110,7 @@ class LazyGroup(click.Group):
         if found is None:
             return None
         module, _, attribute = found.function.partition(":")
-        command: click.Command = getattr(importlib.import_module(f"esb.cli.{module}"), attribute)
+        command: click.Command = getattr(importlib.import_module(f"esb.{module}"), attribute)
         return command
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
@@ -161,7 +171,7 @@ def _print_version(context: click.Context, option: click.Parameter, is_given: bo
         from importlib.metadata import version
 
         from esb.cli.terminal import print_line
-        from esb.store.sqlite.migrations import schema_version
+        from esb.engine.store.sqlite.migrations import schema_version
 
         print_line(f"esb, version {version('esb')} (store format {schema_version()})")
         context.exit()

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from esb.admin.store.backup import Restored
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.dated_backups import dated_place, delete_oldest
@@ -14,10 +15,9 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
-from esb.cluster.workers.backup import restore_all
+from esb.engine.store.sqlite.locations import check_bus_keys, read_worker_count
 from esb.errors import StoreError
-from esb.store.backup import Restored
-from esb.store.sqlite.locations import check_bus_keys, read_worker_count
+from esb.features.workers.backup import restore_all
 
 
 @click.command(epilog="Example: esb backup nightly --keep 14")

@@ -15,8 +15,6 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
-from esb.config.house_rules.policy_file import POLICY_NAME, has_policy
-from esb.config.house_rules.verdict import check_rules
 from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
@@ -24,6 +22,8 @@ from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.sections.waivers import apply_waivers
 from esb.errors import ConfigError, Problem, counted, problems_as_dicts
+from esb.features.policy.policy_file import POLICY_NAME, has_policy
+from esb.features.policy.verdict import check_rules
 from esb.plugin.registry import Registry
 
 
@@ -76,7 +76,7 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
         return None, problems, []
     lines = {(problem.file, problem.line) for problem in _select_errors(problems)}
     today = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date()
-    from esb.routing.trial_components import open_components
+    from esb.engine.routing.trial_components import open_components
 
     opened = asyncio.run(open_components(config, registry, today))
     problems += [problem for problem in opened if (problem.file, problem.line) not in lines]

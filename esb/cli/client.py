@@ -28,11 +28,11 @@ from esb.cli.local_time import read_typed_times, with_local_times
 from esb.cli.output import CommandError
 from esb.cli.terminal import current_user, print_line, print_text
 from esb.config.model import Config
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import find_lock_holder
 from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.network.tls import client_context
 from esb.redaction import Secrets, printable
-from esb.store.sqlite.locations import find_stores
-from esb.store.sqlite.open_checks import find_lock_holder
 
 
 class NotConnected(ConnectionError):

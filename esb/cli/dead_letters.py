@@ -10,7 +10,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from esb.admin.held.replay_trials import selection_command
 from esb.admin.messages.message_words import format_failure
 from esb.admin.messages.next_steps import next_list_command
 from esb.cli.client import call_api
@@ -18,10 +17,11 @@ from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.replay import ReplayOptions, replay_options, run_replay
 from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
+from esb.features.replay.replay_command import ReplayOptions, replay_options, run_replay
+from esb.features.replay.replay_trials import selection_command
 from esb.redaction import printable
 
 

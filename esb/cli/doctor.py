@@ -20,19 +20,19 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.safety_checklist import RULES, find_gaps
 from esb.clock import SystemClock
-from esb.cluster.rabbitmq.connect import Server, check_host
-from esb.cluster.rabbitmq.server_settings import parse_server
-from esb.cluster.workers.retired_stores import count_contents, find_orphan_stores
-from esb.config.house_rules.policy_file import POLICY_NAME
-from esb.config.house_rules.verdict import check_rules
 from esb.config.locations import find_config
 from esb.config.model import Config
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores, read_worker_count
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
 from esb.errors import ConfigError, EsbError, SecretMissing
+from esb.features.cluster.rabbitmq.connect import Server, check_host
+from esb.features.cluster.rabbitmq.server_settings import parse_server
+from esb.features.policy.policy_file import POLICY_NAME
+from esb.features.policy.verdict import check_rules
+from esb.features.workers.retired_stores import count_contents, find_orphan_stores
 from esb.plugin.registry import Registry
-from esb.routing.component_services import BusServices
-from esb.store.reader import open_reader
-from esb.store.sqlite.locations import find_stores, read_worker_count
-from esb.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
 
 WAL_BUG_FIXED = (3, 51, 3)
 """The first SQLite version in which several processes can write in WAL mode without corruption."""

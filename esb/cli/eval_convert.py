@@ -25,6 +25,7 @@ from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
 from esb.config.locations import find_config, read_format_and_zone
 from esb.config.model import BusSettings, Config, Defaults
+from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EncodeError, EsbError
 from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.conversions import to_string
@@ -32,7 +33,6 @@ from esb.message.config_format import LATEST_FORMAT
 from esb.message.message import Headers, Message
 from esb.plugin.interfaces import Codec, Component
 from esb.plugin.registry import load_plugins
-from esb.routing.component_services import BusServices
 
 
 def _create_services(file: Path | None) -> BusServices:

@@ -84,11 +84,11 @@ async def _explain_body(
     today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
 ) -> Any:
     from esb.admin.access.redactor import Redactor
+    from esb.admin.dry_run.explain import example_message, explain
+    from esb.admin.dry_run.replan import open_replanner
     from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock
     from esb.plugin.watchdog import Watchdog
-    from esb.routing.dry_run.explain import example_message, explain
-    from esb.routing.dry_run.replan import open_replanner
 
     async with _open_config_at(today, at) as config:
         if route not in config.routes:
@@ -114,9 +114,9 @@ async def _open_config_at(today: Config, at: str | None) -> AsyncIterator[Config
         return
     from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
     from esb.admin.request_parsing import parse_time
+    from esb.admin.store.config_history import history
     from esb.admin.store_access import open_read_access
-    from esb.store.operator.config_history import history
-    from esb.store.sqlite.locations import find_stores
+    from esb.engine.store.sqlite.locations import find_stores
 
     moment = parse_time(read_typed_time(at, today))
     with ExitStack() as stack:

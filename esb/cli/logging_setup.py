@@ -16,8 +16,8 @@ import msgspec
 
 from esb.cli.log_fields import subject_fields
 from esb.cli.terminal import escape_document
+from esb.features.canary.canary_trial import is_live_record
 from esb.redaction import printable
-from esb.runtime.canary_trial import is_live_record
 
 ECS_VERSION = "8.11.0"
 

@@ -15,10 +15,10 @@ from esb.cli.client import call_api
 from esb.cli.message_names import read_message
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response, print_table
-from esb.cli.replay import replay_messages
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
+from esb.features.replay.replay_command import replay_messages
 from esb.redaction import printable
 
 MAX_CASES = 12

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.admin.access.payload_audit import VIEW_ACTION, describe_view, has_payloads
+from esb.admin.access.refusal_journal import REQUEST_REFUSED
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
@@ -16,22 +17,21 @@ from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backu
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
+from esb.admin.store.backup import back_up
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.journal_offline import log_offline
 from esb.admin.store_access import open_read_access, writable_access
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
-from esb.cluster.nodes.member_list import Member, MemberList
 from esb.config.model import Config
+from esb.engine.store.opening import open_store
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import lock_folder
 from esb.errors import StoreError, StoreLocked, Unauthorized
-from esb.runtime.refusal_journal import REQUEST_REFUSED
-from esb.store.backup import back_up
-from esb.store.cluster import members
-from esb.store.opening import open_store
-from esb.store.operator.dead_letters import OperatorAction
-from esb.store.operator.journal_offline import log_offline
-from esb.store.reader import open_reader
-from esb.store.sqlite import migrations
-from esb.store.sqlite.locations import find_stores
-from esb.store.sqlite.open_checks import lock_folder
+from esb.features.cluster.nodes.member_list import Member, MemberList
+from esb.features.cluster.store import members
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:

@@ -19,10 +19,10 @@ from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.config.model import Config, StepSpec
 from esb.config.pseudonyms import build_mask, load_key
+from esb.engine.routing.component_services import BusServices
 from esb.errors import MessageError, StoreError, counted
 from esb.plugin.registry import Registry
 from esb.redaction import printable
-from esb.routing.component_services import BusServices
 from esb.testing.recordings.anonymizer import Anonymizer
 from esb.testing.recordings.capture import Replacer, read_traffic
 from esb.testing.recordings.folder import Recorded, Recording, write_recording

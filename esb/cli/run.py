@@ -17,43 +17,44 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from esb.admin.alerts.watcher import run_alerts
 from esb.admin.api.http_api import create_control_bus, serve_api
+from esb.admin.changes.applying import begin, promote_automatically, reload, set_files_notice
+from esb.admin.changes.file_watcher import watch_files
 from esb.admin.changes.outdated_warning import watch_outdated
-from esb.admin.config_drafts.applying import close_interrupted
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
-from esb.admin.tables.upkeep import keep_tables
+from esb.admin.store import config_history
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
-from esb.cli.page import announce_page
 from esb.cli.terminal import print_line, print_text
-from esb.cluster.workers.backup import refuse_unfinished_restore
-from esb.cluster.workers.worker_group import WorkerGroup
-from esb.config.house_rules.policy_file import has_policy
-from esb.config.house_rules.verdict import check_rules, require_no_new_breach
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
+from esb.engine import free_memory, gc_tuning
+from esb.engine.bus import Bus, open_bus
+from esb.engine.routing.spans import Tracer
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.errors import ConfigError, SecretMissing, StoreError
+from esb.features.alerts.watcher import run_alerts
+from esb.features.canary import canary_control
+from esb.features.drafts.applying import close_interrupted
+from esb.features.page.commands import announce_page
+from esb.features.policy.policy_file import has_policy
+from esb.features.policy.verdict import check_rules, require_no_new_breach
+from esb.features.sql_lookups.lookup_refresh import refresh_periodically
+from esb.features.tables.table_changes import restore_stored
+from esb.features.tables.upkeep import keep_tables
+from esb.features.workers.backup import refuse_unfinished_restore
+from esb.features.workers.worker_group import WorkerGroup
 from esb.network.egress import enforce_egress
 from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
-from esb.routing.spans import Tracer
-from esb.runtime import canary_control, free_memory, gc_tuning
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.config_versions import begin, promote_automatically, reload, set_files_notice
-from esb.runtime.file_watcher import watch_files
-from esb.runtime.lookup_refresh import refresh_periodically
-from esb.runtime.table_changes import restore_stored
-from esb.store.operator import config_history
-from esb.store.reader import open_reader
-from esb.store.sqlite.locations import check_path_length, find_stores, worker_folder
-from esb.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.testing.scheduled_probes import run_probes
 
 log = logging.getLogger("esb")
@@ -122,7 +123,7 @@ def run(
         raise CommandError(f"{error.code} {error}", 2) from error
     group = None
     if worker is not None:
-        from esb.cli.supervisor import worker_config
+        from esb.features.workers.supervisor import worker_config
 
         number, count = (int(part) for part in worker.split("/"))
         group = WorkerGroup(number, count, config.data_folder)
@@ -134,7 +135,7 @@ def run(
 
     config = adapt_config(config)
     if with_workers:
-        from esb.cli.supervisor import Supervisor
+        from esb.features.workers.supervisor import Supervisor
 
         _wait_for_stores(config)
         words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
@@ -276,7 +277,7 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
 
 def _check_opens(config: Config, registry: Registry) -> None:
     """Opens contracts, maps and stylesheets, so that their errors count as an invalid configuration too."""
-    from esb.routing.trial_components import open_components
+    from esb.engine.routing.trial_components import open_components
 
     problems = [item for item in asyncio.run(open_components(config, registry)) if item.severity == "error"]
     if problems:
@@ -360,7 +361,7 @@ async def _open_tracer(config: Config, stack: AsyncExitStack) -> Tracer | None:
     if config.bus.tracing is None:
         return None
     try:
-        from esb.runtime.otlp_tracer import open_tracer
+        from esb.features.tracing.otlp_tracer import open_tracer
     except ImportError:
         log.error("no spans are sent: tracing needs %s", install_hint("otel"))
         return None

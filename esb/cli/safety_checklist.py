@@ -10,19 +10,19 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from esb.clock import SystemClock
-from esb.cluster.rabbitmq.server_settings import parse_server
-from esb.config.house_rules.policy_file import POLICY_NAME
 from esb.config.lint.remotes import remotes_of
 from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TargetSpec, TlsOptions
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.encryption.key_records import NO_KEY, read_keys
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
+from esb.features.cluster.rabbitmq.server_settings import parse_server
+from esb.features.policy.policy_file import POLICY_NAME
 from esb.network.addresses import is_loopback
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
 from esb.network.tls import Tls
 from esb.plugin.registry import Registry
-from esb.routing.component_services import BusServices
-from esb.store.encryption.key_records import NO_KEY, read_keys
-from esb.store.reader import open_reader
-from esb.store.sqlite.locations import find_stores
 
 RULES: Final[Mapping[str, str]] = {
     "own account": "run the bus as a user of its own, not as root",

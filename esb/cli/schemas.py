@@ -12,13 +12,13 @@ from esb.cli.config_files import load_config
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.clock import SystemClock
+from esb.engine.routing.component_services import BusServices
 from esb.errors import DeliveryError, EsbError, OptionError, describe
 from esb.message.schemas import SUFFIX_OF_KIND, Schema, SchemaFiles, SchemaKind, reference_file
 from esb.network.registry_framing import RegistryOptions
 from esb.network.schema_registry import Incompatible, NotRegistered, Registered, SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.context import Auth
-from esb.routing.component_services import BusServices
 
 Row = Mapping[str, Any]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from esb.auth import new_key
+from esb.auth.auths import new_key
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table

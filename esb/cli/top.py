@@ -9,14 +9,14 @@ from pathlib import Path
 
 import click
 
-from esb.admin.page.figures import Overview, build_overview
-from esb.admin.page.overview import has_held
 from esb.admin.request_parsing import KINDS
 from esb.cli.client import call_api, load_reachable_config
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_line
 from esb.config.model import Config
+from esb.features.page.figures import Overview, build_overview
+from esb.features.page.overview import has_held
 
 PIPE_COLUMNS = 200
 """The width of the output where it is no terminal."""

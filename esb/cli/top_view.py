@@ -11,8 +11,8 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from esb.admin.page.figures import Overview, Rates, Row
-from esb.admin.page.formats import format_age, format_duration, format_number, format_percent, to_seconds
+from esb.features.page.figures import Overview, Rates, Row
+from esb.features.page.formats import format_age, format_duration, format_number, format_percent, to_seconds
 from esb.redaction import printable
 
 MAX_PROBLEMS: Final = 4

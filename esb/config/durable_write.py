@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from contextlib import suppress
 from pathlib import Path
+
+from esb.errors import StoreError, StoreFull
 
 
 def write_whole(path: Path, content: str | bytes) -> None:
@@ -30,3 +33,19 @@ def write_whole(path: Path, content: str | bytes) -> None:
         os.fsync(folder)
     finally:
         os.close(folder)
+
+
+def fsync_folder(folder: Path) -> None:
+    """Fsyncs a folder: only then is a rename in it on disk."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def as_disk_error(error: OSError, what: str) -> StoreError:
+    """The StoreError for an error of the operating system."""
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return StoreFull(f"{what}: the disk is full")
+    return StoreError(f"{what}: {error.strerror or error}")

@@ -138,7 +138,7 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """The code is known to behave. A step never changes a tree in place, and so gets no copy. A source or target never
     blocks the event loop, ends when it is cancelled, and reads no map, lookup, decision table or `var` when it is
     opened; it then runs without a guard and stays open when those sections change. Such a target is also
-    pipelined when it has `deliver_pipelined` (`esb.delivery.pipelining.PipelinedTarget`)."""
+    pipelined when it has `deliver_pipelined` (`esb.engine.delivery.pipelining.PipelinedTarget`)."""
     traits: Callable[[O], Iterable[Trait]] | None = None
     """The properties of a source, target or codec with these options."""
     needs: Mapping[str, str] = {}

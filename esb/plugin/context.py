@@ -318,7 +318,7 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.lookup(name)
 
     def decision(self, name: str) -> Any:
-        """The decision table `[decision.NAME]` (esb.routing.component_services.ScopedDecision)."""
+        """The decision table `[decision.NAME]` (esb.engine.routing.component_services.ScopedDecision)."""
         return with_new_names(self.services.decision(name), DecisionTable)
 
     def resource(self, path: str) -> Path:

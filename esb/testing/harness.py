@@ -19,18 +19,18 @@ from msgspec.structs import replace
 from esb.clock import Clock, VirtualClock
 from esb.config.loader import load
 from esb.config.model import Config, RouteSpec
-from esb.delivery.lane import Lane
-from esb.delivery.outbox_relay import PrefetchWindow
+from esb.engine.bus import Bus, open_bus
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.maintenance import MAINTENANCE_INTERVAL_S
+from esb.engine.reload import switch_config
+from esb.engine.staged.store.aggregates import read_open_groups
+from esb.engine.staged.store.step_requests import next_overdue
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt, Reply, Target
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import Registry, load_plugins
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.maintenance import MAINTENANCE_INTERVAL_S
-from esb.runtime.reload import switch_config
-from esb.store.outbox.aggregates import read_open_groups
-from esb.store.outbox.step_requests import next_overdue
 
 Answer = str | int | Exception | Reply | Receipt | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0

@@ -8,10 +8,10 @@ import logging
 
 from esb.clock import sleep_or_event
 from esb.config.model import ProbeSpec
+from esb.engine.bus import Bus
+from esb.engine.routing.component_services import Health
+from esb.engine.routing.probe_mark import ProbeResult
 from esb.errors import EsbError, describe
-from esb.routing.component_services import Health
-from esb.routing.probe_mark import ProbeResult
-from esb.runtime.bus import Bus
 
 log = logging.getLogger("esb.probes")
 

@@ -13,9 +13,9 @@ from support.command_bus import CommandBus
 from support.ports import free_port
 from support.waiting import block_until
 
+from esb.admin.store.config_history import plan_hash
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
-from esb.store.operator.config_history import plan_hash
 
 pytestmark = pytest.mark.slow
 

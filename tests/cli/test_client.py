@@ -18,7 +18,7 @@ from esb.cli import offline_store
 from esb.cli.config_files import load_config
 from esb.clock import SystemClock
 from esb.config.model import Config
-from esb.store.opening import open_store
+from esb.engine.store.opening import open_store
 
 QUERY = """
 import json, pathlib, sys
@@ -55,7 +55,7 @@ async def test_a_query_of_a_running_bus_imports_neither_the_engine_nor_the_metri
     finally:
         await runner.cleanup()
     assert response == {"limit": "5"}
-    assert {"esb.runtime.bus", "prometheus_client"} & set(modules) == set()
+    assert {"esb.engine.bus", "prometheus_client"} & set(modules) == set()
 
 
 @pytest.mark.parametrize(

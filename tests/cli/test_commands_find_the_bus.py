@@ -16,10 +16,10 @@ from click.testing import CliRunner, Result
 from support.command_bus import CommandBus
 from support.ports import free_port
 
+from esb.admin.store import message_queries
 from esb.cli import client, esb
-from esb.store.operator import message_queries
-from esb.store.reader import open_reader
-from esb.store.sqlite.open_checks import lock_folder
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.open_checks import lock_folder
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from support.ports import free_port
 
 from esb.cli import esb
 from esb.clock import SystemClock
-from esb.store.opening import open_store
+from esb.engine.store.opening import open_store
 
 CONFIG = """
 esb = 1

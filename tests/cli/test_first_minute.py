@@ -23,14 +23,14 @@ from yarl import URL
 from esb.admin.access.sign_in_links import LINK_S, SignInLinks
 from esb.admin.api.addresses import page_address
 from esb.admin.api.http_api import serve_api
-from esb.admin.api.local_page import open_local_port
+from esb.admin.changes.applying import begin
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import COMMANDS, esb
 from esb.cli.config_files import load_config
 from esb.config.credentials import hash_key
 from esb.config.locations import save_last_good
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.config_versions import begin
+from esb.engine.bus import Bus, open_bus
+from esb.features.page.local_page import open_local_port
 
 LINK = re.compile(r"http://127\.0\.0\.1:\d+/login\?once=\w{32}")
 

@@ -24,7 +24,7 @@ LARGE_LIBRARIES = {
     "httptools", "joserfc", "pamqp", "tarfile",
 }  # fmt: skip
 UNUSED_PARTS = {
-    "esb.cli.supervisor", "esb.testing.harness",
+    "esb.features.workers.supervisor", "esb.testing.harness",
     "esb_plugins.adapters.file.source", "esb_plugins.adapters.http.target", "esb_plugins.formats.csv",
     "esb_plugins.steps.saga",
 }  # fmt: skip
@@ -104,4 +104,4 @@ def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monk
 def test_a_request_of_esb_status_imports_neither_the_engine_nor_the_endpoints() -> None:
     code = "import sys, esb.cli.status, esb.cli.client as client; client._fill_path('/status', {}); print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
-    assert {"esb.cli.status", "esb.admin.endpoints", "esb.runtime.bus"} & set(modules) == {"esb.cli.status"}
+    assert {"esb.cli.status", "esb.admin.endpoints", "esb.engine.bus"} & set(modules) == {"esb.cli.status"}

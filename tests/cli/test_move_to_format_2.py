@@ -9,11 +9,11 @@ import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
-from esb.routing.dry_run.explain import example_message, explain
-from esb.routing.dry_run.replan import Replanner
-from esb.runtime import canary_control
-from esb.runtime.config_versions import promote
-from esb.store.operator.dead_letters import OperatorAction
+from esb.admin.changes.applying import promote
+from esb.admin.dry_run.explain import example_message, explain
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.store.dead_letters import OperatorAction
+from esb.features.canary import canary_control
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1

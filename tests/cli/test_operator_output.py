@@ -15,13 +15,13 @@ from support.waiting import block_until
 import esb.cli
 from esb.admin.endpoints import ENDPOINTS
 from esb.admin.request_parsing import BadRequest
+from esb.admin.store.last_messages import read_last_messages
 from esb.cli.config_files import load_config
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.cli.status_problems import next_command
-from esb.runtime.bus import open_bus
-from esb.store.operator.last_messages import read_last_messages
-from esb.store.outbox import engine_queries
-from esb.store.reader import open_reader
+from esb.engine.bus import open_bus
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.reader import open_reader
 
 pytestmark = pytest.mark.slow
 

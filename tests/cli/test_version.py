@@ -10,7 +10,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from esb.cli import esb
-from esb.store.sqlite.open_checks import DATABASE_NAME, create_database
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, create_database
 
 
 def test_the_version_names_the_format_that_a_new_store_has(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load, load_with_problems
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
-from esb.routing.component_services import BusServices
+from esb.engine.routing.component_services import BusServices
 
 OPEN = '[route.a]\nfrom = { http = "POST /a" }\n'
 

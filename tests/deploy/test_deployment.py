@@ -29,10 +29,10 @@ from support.ports import free_port
 from support.servers.rabbit import rabbit
 from support.waiting import until
 
-from esb.admin.alerts.gauges import Details
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
+from esb.features.alerts.gauges import Details
 from esb.plugin.extras import EXTRAS
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import load_plugins

@@ -14,10 +14,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.certificates import Authority
 from support.paths import ROOT
 
-from esb.admin.alerts.watcher import AlertWatcher, group_reader
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.clock import VirtualClock
+from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.network.server_tls import not_after
 from esb.testing.harness import open_harness
 

@@ -18,9 +18,9 @@ from esb.clock import SystemClock
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load_with_problems
 from esb.config.tools.error_pages import read_error_page
+from esb.engine.routing.component_services import BusServices
 from esb.errors import Problem
 from esb.plugin.registry import load_plugins
-from esb.routing.component_services import BusServices
 
 PAGES = ROOT / "docs" / "reference" / "errors"
 CODE = re.compile(r'"([AEMDSCW]\d{3})"')

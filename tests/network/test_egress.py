@@ -18,21 +18,21 @@ from support.ports import free_port
 from support.waiting import until
 
 from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
-from esb.admin.alerts.channels import NotSent, send_notification
-from esb.admin.alerts.notification import describe_test
 from esb.clock import SystemClock
-from esb.cluster.rabbitmq.connect import Server, check_host
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.lookups import postgres_servers
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.trial_components import open_components
+from esb.features.alerts.channels import NotSent, send_notification
+from esb.features.alerts.notification import describe_test
+from esb.features.cluster.rabbitmq.connect import Server, check_host
+from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
 from esb.network.callers.provider import ProviderEndpoint
 from esb.network.egress import Egress, EgressRule, enforce_egress
 from esb.network.tokens import post_form
 from esb.plugin.registry import load_plugins
 from esb.redaction import Secrets
-from esb.routing.component_services import BusServices
-from esb.routing.trial_components import open_components
-from esb.runtime.sql_lookup import LookupUnavailable, read_rows
 from esb.testing.harness import open_harness, write_config
 
 REGISTRY = load_plugins()
@@ -291,7 +291,7 @@ def test_a_database_without_a_host_fits_no_entry_and_a_local_socket_needs_none()
 
 @pytest.mark.slow
 async def test_spans_follow_no_redirect_to_another_host(tmp_path: Path) -> None:
-    from esb.runtime.otlp_tracer import _make_exporter
+    from esb.features.tracing.otlp_tracer import _make_exporter
 
     async with peer() as other, peer(answer(307, location=other.url("/v1/traces", host=REFUSED))) as server:
         config = configure(tmp_path, f'[bus.tracing]\notlp = "{server.url("")}"\n')

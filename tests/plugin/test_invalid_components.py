@@ -16,9 +16,9 @@ from support.waiting import until
 from esb import Component, hook
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.bus import open_bus
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import open_bus
 from esb.testing.harness import open_harness
 
 

@@ -16,9 +16,9 @@ from support.waiting import block_thread, until
 from esb import Component, Incoming, hook
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.engine.bus import open_bus
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import allow_waiting
-from esb.runtime.bus import open_bus
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -208,7 +208,7 @@ async def test_a_target_that_spins_is_stopped_tried_three_times_and_parked_r18()
 async def test_other_messages_do_not_wait_for_a_slow_request_r18(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("esb.routing.stateful.request_reply.MAX_SHARED_S", -1.0)
+    monkeypatch.setattr("esb.engine.staged.request_reply.MAX_SHARED_S", -1.0)
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bus.targets["spins"].answer("down for 1h")
         await asyncio.gather(*(bus.send("asks", json.dumps({"id": number})) for number in range(3)))

@@ -10,12 +10,12 @@ from support.paths import ROOT
 _FOLDER = re.compile(r"""/ ["']bodies["']|Path, \w+, "bodies"|BODIES_FOLDER|bodies\.folder|body_file\.folder""")
 MAY_NAME_THE_FOLDER = {
     "esb/admin/store_access.py",
-    "esb/cluster/workers/backup.py",
-    "esb/cluster/workers/message_forwarding.py",
-    "esb/store/__init__.py",
-    "esb/store/backup.py",
-    "esb/store/reader.py",
-    "esb/store/sqlite/body_file.py",
+    "esb/features/workers/backup.py",
+    "esb/features/workers/message_forwarding.py",
+    "esb/engine/store/__init__.py",
+    "esb/admin/store/backup.py",
+    "esb/engine/store/reader.py",
+    "esb/engine/store/sqlite/body_file.py",
     "esb/testing/recordings/capture.py",
 }
 """They lock or move the folder, or hand it to `BodyFile` and `BodyFiles`."""
@@ -24,5 +24,5 @@ MAY_NAME_THE_FOLDER = {
 def test_only_the_store_knows_where_the_files_of_bodies_are() -> None:
     sources = [path for folder in ("esb", "plugins") for path in (ROOT / folder).rglob("*.py")]
     naming = {path.relative_to(ROOT).as_posix() for path in sources if _FOLDER.search(path.read_text())}
-    assert "esb/store/sqlite/body_file.py" in naming
+    assert "esb/engine/store/sqlite/body_file.py" in naming
     assert naming - MAY_NAME_THE_FOLDER == set()

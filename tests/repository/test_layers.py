@@ -42,10 +42,10 @@ LIBRARY_OWNERS = {
 }
 
 IMPORTED_LATE = (
-    "esb.admin.api.workers_api",
-    "esb.cluster.nodes.counter_node",
-    "esb.cluster.nodes.group_node",
-    "esb.cluster.nodes.topic_bridge",
+    "esb.features.workers.workers_api",
+    "esb.features.counters.counter_node",
+    "esb.features.cluster.nodes.group_node",
+    "esb.features.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",
     "esb.config.contracts.schematron_checker",
     "esb.config.contracts.xsd_checker",
@@ -59,7 +59,7 @@ IMPORTED_LATE = (
 
 
 def module_name(path: Path) -> str:
-    """`esb/store/writer.py` is `esb.store.writer`, `plugins/steps/__init__.py` is `esb_plugins.steps`."""
+    """`esb/engine/store/writer.py` is `esb.engine.store.writer`, `plugins/steps/__init__.py` is `esb_plugins.steps`."""
     parts = path.relative_to(ROOT).with_suffix("").parts
     parts = ("esb_plugins", *parts[1:]) if parts[0] == "plugins" else parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
@@ -207,7 +207,7 @@ def test_no_adapter_names_its_component_in_a_log_line_by_hand():
 
 
 def test_the_rules_find_what_they_forbid():
-    tree = ast.parse("import esb\nfrom esb.runtime.bus import Bus\ndef f():\n    from esb.store import Store\n")
+    tree = ast.parse("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.store import Store\n")
     assert len(upward("esb.config.retry", tree)) == 3
     assert len(inside_functions("esb.config.retry", tree)) == 1
     assert circle({"a": ast.parse("import b"), "b": ast.parse("from a import c")}) == ["a", "b", "a"]

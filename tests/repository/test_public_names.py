@@ -31,11 +31,10 @@ def test_every_error_class_is_one_tree_with_a_code_of_its_own() -> None:
 
 
 def test_every_package_is_shipped() -> None:
-    told = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
-    found = {str(path.parent.relative_to(ROOT)).replace("/", ".") for path in (ROOT / "esb").rglob("__init__.py")}
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
     plugins = {str(path.parent.relative_to(ROOT)).replace("/", ".") for path in (ROOT / "plugins").rglob("__init__.py")}
-    found |= {name.replace("plugins", "esb_plugins", 1) for name in plugins}
-    assert found <= set(told)
+    assert {"esb", *(f"esb_{name}" for name in plugins)} <= set(settings["packages"])
+    assert "**/*.py" in settings["package-data"]["esb"]
 
 
 def test_shipped_plugins_are_never_refused() -> None:

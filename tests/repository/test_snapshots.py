@@ -16,7 +16,7 @@ import esb
 from esb import cli
 from esb.admin.endpoints.openapi import openapi_document
 from esb.config.tools.json_schema import build_schema
-from esb.store.sqlite.open_checks import DATABASE_NAME, create_database
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, create_database
 
 SNAPSHOTS = Path(__file__).with_name("snapshots")
 

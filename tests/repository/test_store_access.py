@@ -15,7 +15,9 @@ SOURCES = {
 
 def test_one_module_has_all_sql_on_the_table_cursor() -> None:
     statement = re.compile(r"\b(FROM|INTO|UPDATE|JOIN)\s+cursor\b|BulkInsert\(\s*\"+cursor\b")
-    assert [name for name, text in SOURCES.items() if statement.search(text)] == ["esb/store/sqlite/cursor_table.py"]
+    assert [name for name, text in SOURCES.items() if statement.search(text)] == [
+        "esb/engine/store/sqlite/cursor_table.py"
+    ]
 
 
 async def test_two_private_members_of_aiosqlite_are_used_in_one_module() -> None:
@@ -28,7 +30,10 @@ async def test_two_private_members_of_aiosqlite_are_used_in_one_module() -> None
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Attribute) and node.attr in private and ast.unparse(node.value) != "self"
     }
-    assert used == {("esb/store/sqlite/connection.py", "_execute"), ("esb/store/sqlite/connection.py", "_conn")}
+    assert used == {
+        ("esb/engine/store/sqlite/connection.py", "_execute"),
+        ("esb/engine/store/sqlite/connection.py", "_conn"),
+    }
 
 
 def test_only_the_tested_minor_version_of_aiosqlite_is_allowed() -> None:

@@ -6,11 +6,11 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import fields
 
-from esb.cluster.nodes.member_list import Member
+from esb.admin.dry_run.explain import Explanation
+from esb.admin.dry_run.impact import Impact
 from esb.config.tools.diff import Change
-from esb.routing.dry_run.explain import Explanation
-from esb.routing.dry_run.impact import Impact
-from esb.runtime.canary_evidence import TrialRecord
+from esb.features.canary.canary_evidence import TrialRecord
+from esb.features.cluster.nodes.member_list import Member
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from support.servers.rabbit import Rabbit
 
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
 from esb.testing.harness import Double, with_doubles, write_config
 
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'

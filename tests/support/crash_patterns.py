@@ -17,7 +17,7 @@ from support.bus_process import Peer
 from support.crash_flows import FILES, FLOWS, HELD, PARTS, peers_of, table
 from support.waiting import pace
 
-from esb.store.records import FIRST_REQUEST_NR
+from esb.engine.store.records import FIRST_REQUEST_NR
 
 UID = 36
 """Characters of a message's id, which that of its deliveries begins with."""

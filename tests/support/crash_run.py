@@ -19,7 +19,7 @@ from support.marked_bus import marked
 from support.ports import free_port
 from support.waiting import delay_fault, pace, until
 
-from esb.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.rows import HELD_STATES
 
 CONFIG = """
 esb = 1

@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 
-from esb.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import migrations, open_checks
 
 
 @pytest.fixture(scope="session", autouse=True)

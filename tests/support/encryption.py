@@ -6,9 +6,9 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+from esb.engine.store.sqlite.locations import find_stores
 from esb.keys import parse_keys
 from esb.message.cipher import KeyedCipher
-from esb.store.sqlite.locations import find_stores
 
 OLD_KEY, NEW_KEY = "the-old-key-of-the-tests-00000000", "the-new-key-of-the-tests-00000000"
 

@@ -10,8 +10,8 @@ from esb_plugins.adapters.file.source import FileSource
 from support.waiting import until_called
 
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
 
 
 @asynccontextmanager

@@ -7,18 +7,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from esb.admin.store import dead_letter_queries, dead_letters
+from esb.admin.store.dead_letter_queries import DeadLetter, DeadLetterBody, DeadLetterGroup, DeadLetterRecord, Selection
+from esb.admin.store.dead_letters import ActionResult, OperatorAction
+from esb.admin.store.message_queries import HeldQueue
+from esb.engine.store.store import Store
 from esb.errors import StoreError
-from esb.store.operator import dead_letter_queries, dead_letters
-from esb.store.operator.dead_letter_queries import (
-    DeadLetter,
-    DeadLetterBody,
-    DeadLetterGroup,
-    DeadLetterRecord,
-    Selection,
-)
-from esb.store.operator.dead_letters import ActionResult, OperatorAction
-from esb.store.operator.message_queries import HeldQueue
-from esb.store.store import Store
 
 
 async def groups(store: Store, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:

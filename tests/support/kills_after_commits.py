@@ -9,8 +9,8 @@ from pathlib import Path
 
 from support.waiting import until
 
-from esb.store.operator.restored_copy import save_file_numbers
-from esb.store.outbox.accounting import Entry
+from esb.engine.store.outbox.accounting import Entry
+from esb.engine.store.restored_copy import save_file_numbers
 from esb.testing.harness import Harness
 
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from esb.config.sections.maps import read_map
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
+from esb.engine.routing.map_compiler import MapCompiler
+from esb.engine.routing.mapping import CompiledMap
 from esb.expressions import Environment
-from esb.routing.map_compiler import MapCompiler
-from esb.routing.mapping import CompiledMap
 
 
 def compiled(environment: Environment, **maps: Mapping[str, Any]) -> CompiledMap:

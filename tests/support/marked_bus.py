@@ -21,10 +21,10 @@ from support.waiting import until
 from support.workbooks import workbook
 
 from esb import Delivery, Rejected, Reply, Unavailable, quoted
+from esb.admin.changes import applying as config_versions
+from esb.admin.store import message_queries
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
-from esb.runtime import config_versions
-from esb.store.operator import message_queries
 from esb.testing.harness import Harness, open_config_harness
 
 CONFIG = """

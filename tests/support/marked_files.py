@@ -16,10 +16,10 @@ from support import crash_flows
 from support.marked_bus import marked, marks_in
 
 from esb import Delivery, MaybeSent, Rejected, Reply, Unavailable
+from esb.admin.changes import applying as config_versions
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import MessageError
-from esb.runtime import config_versions
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 HEAD = 'esb = 1\n[bus]\nplugins = "adapters"\n[defaults]\nowner = "tests@example.org"\n'

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from esb.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame, Rejected, Unconfirmed
-from esb.cluster.rabbitmq.topology import Topology
+from esb.features.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.topology import Topology
 
 
 @dataclass

@@ -11,7 +11,7 @@ from esb_plugins.adapters.mqtt.peers import packet, read_packet
 from support.waiting import until
 
 from esb import Incoming, serve_streams
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 
 
 def source(url: str, more: str = "", rest: str = "", *, topic: str = '"plant/#"', client_id: str = "esb") -> str:

@@ -20,10 +20,10 @@ from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
+from esb.engine.reload import switch_config
 from esb.plugin.interfaces import Accepted, Incoming
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.reload import switch_config
 from esb.testing.harness import Double, with_doubles, write_config
 
 BEGIN = 'esb = 1\n[bus]\nname = "{group}"\n[defaults]\nowner = "tests@example.org"\n'

@@ -18,8 +18,8 @@ from esb.admin.messages.message_view import show_message
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name
+from esb.engine.store.sqlite import migrations
 from esb.plugin.registry import load_plugins
-from esb.store.sqlite import migrations
 from esb.testing.harness import Harness, open_config_harness
 
 CONFIG = """

@@ -6,7 +6,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from esb.admin.api.http_api import AdminApi
 from esb.admin.monitoring.metrics import Metrics
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 
 
 async def read_page(bus: Bus, path: str) -> str:

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from esb.cli import esb
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.engine.routing.component_services import BusServices
 from esb.plugin.registry import load_plugins
-from esb.routing.component_services import BusServices
 
 FILES = {
     "maps/shop/address.proto": 'syntax = "proto3";\npackage shop;\nmessage Address { string city = 1; }\n',

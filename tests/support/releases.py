@@ -9,7 +9,7 @@ from pathlib import Path
 
 from support.paths import ROOT
 
-from esb.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.locations import find_stores
 
 RELEASE_ARCHIVES = sorted(
     Path(os.environ.get("ESB_COMPAT", ROOT.parent / "shared" / "compat")).glob("baseline_*.tar.gz")

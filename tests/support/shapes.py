@@ -13,10 +13,10 @@ from esb_plugins.steps.set import Set
 from support.open_codecs import json_codec, xml_codec
 
 from esb import Headers, Message, TreePath
+from esb.engine.routing.component_services import ScopedProgram
 from esb.expressions import Environment
 from esb.message.message import MessageScope
 from esb.plugin.registry import load_plugins
-from esb.routing.component_services import ScopedProgram
 
 MSH = "MSH|^~\\&|A|B|C|D|20260301||ADT^A01|1|P|2.5.1"
 

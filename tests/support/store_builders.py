@@ -10,10 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from esb.clock import VirtualClock
-from esb.message.ids import new_uid
-from esb.store.opening import open_store
-from esb.store.outbox.accounting import totals_balance
-from esb.store.records import (
+from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.accounting import totals_balance
+from esb.engine.store.records import (
     Acceptance,
     AttemptRecord,
     NewBody,
@@ -24,7 +23,8 @@ from esb.store.records import (
     Stored,
     StoredDelivery,
 )
-from esb.store.store import Store
+from esb.engine.store.store import Store
+from esb.message.ids import new_uid
 
 _WAITING = """SELECT target, count(*), sum(size) FROM delivery WHERE state IN ('due', 'parked', 'forwarded')
 GROUP BY 1"""

@@ -9,11 +9,11 @@ import sys
 from pathlib import Path
 
 from esb.clock import SystemClock
+from esb.engine.store.opening import open_store
+from esb.engine.store.records import Acceptance, NewBody, NewDelivery, NewMessage
+from esb.engine.store.sqlite import disk_reserve
 from esb.errors import EsbError
 from esb.message.ids import new_uid
-from esb.store.opening import open_store
-from esb.store.records import Acceptance, NewBody, NewDelivery, NewMessage
-from esb.store.sqlite import disk_reserve
 
 disk_reserve.CHECK_INTERVAL_S = 0.01
 

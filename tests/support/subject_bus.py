@@ -13,8 +13,8 @@ from esb import Delivery, Rejected, Reply, Unavailable
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.endpoints import ENDPOINTS
 from esb.config.loader import load
+from esb.features.erasure.erasures import FINISH_INTERVAL_S
 from esb.plugin.registry import load_plugins
-from esb.runtime.erasures import FINISH_INTERVAL_S
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'

@@ -12,12 +12,12 @@ from aiohttp.test_utils import TestClient, TestServer
 from support.users import USERS, bearer, user_section
 
 from esb.admin.api.http_api import AdminApi, create_control_bus
+from esb.admin.changes.applying import begin
 from esb.admin.monitoring.metrics import Metrics
-from esb.admin.tables.upkeep import check_tables
 from esb.cli.run import _select_config
 from esb.config.locations import save_last_good
-from esb.runtime.config_versions import begin
-from esb.runtime.table_changes import restore_stored
+from esb.features.tables.table_changes import restore_stored
+from esb.features.tables.upkeep import check_tables
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 CONFIG = """esb = 1

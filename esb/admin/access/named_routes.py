@@ -8,17 +8,18 @@ from collections.abc import Collection, Iterable
 from typing import Any
 
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
+from esb.admin.changes import applying as config_versions
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
-from esb.config.house_rules.verdict import check_rules
+from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
 from esb.config.model import Config
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
+from esb.engine.bus import Bus
 from esb.errors import ConfigError
+from esb.features.policy.verdict import check_rules
+from esb.features.replay import replay_runs
 from esb.plugin.registry import is_unchanged
-from esb.runtime import config_versions
-from esb.runtime.bus import Bus
-from esb.store.operator import dead_letter_queries, message_keys, message_queries, replay_runs, waiting_queries
 
 
 def _check_route(limit: Limit, name: str) -> set[str]:

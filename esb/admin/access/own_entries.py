@@ -8,7 +8,8 @@ from typing import Any, Final
 
 from esb.admin.access.named_routes import covers_replay, has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
-from esb.store.operator import dead_letter_queries, part_activity, replay_runs
+from esb.admin.store import dead_letter_queries, part_activity
+from esb.features.replay import replay_runs
 
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""

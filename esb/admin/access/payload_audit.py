@@ -6,12 +6,12 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from esb.admin.access.refusal_journal import WriteAction
 from esb.admin.access.rights import Principal
 from esb.admin.endpoints import Endpoint
+from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import Clock
 from esb.errors import Busy, EsbError
-from esb.runtime.refusal_journal import WriteAction
-from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.admin")
 

@@ -9,14 +9,14 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.auth import OpenIdLogin
+from esb.auth.auths import OpenIdLogin
 from esb.config.credentials import hash_key
 from esb.config.model import Config, GroupSpec, UserSpec
+from esb.engine.bus import Bus
 from esb.errors import Busy, NoCredentials, Unauthorized
 from esb.network.callers.directory import comparable_dn
 from esb.network.callers.openid import Attempt
 from esb.plugin.callers import Caller, Credentials
-from esb.runtime.bus import Bus
 
 
 class Provider(Struct, frozen=True):

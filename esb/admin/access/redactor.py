@@ -17,21 +17,21 @@ from esb.admin.access.opaque_bodies import has_named_fields, has_segments, is_op
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import Unmasking, Withholding
 from esb.admin.serializers import BodyJson, body_json, to_plain, with_media
+from esb.admin.store import dead_letters
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.message_queries import Journey, journey
 from esb.admin.store_access import BEGINNING_BYTES, StoreAccess
-from esb.auth import ApiKeyFile
+from esb.auth.auths import ApiKeyFile
 from esb.clock import SystemClock
 from esb.config.model import Config, RouteSpec
 from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.sections.part_keys import part_keys
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.engine.routing.masked_text import may_have_renamed_values
+from esb.engine.store.outbox.delivery_batches import BATCH_NOTE
 from esb.message.delivery_marks import without_variables
 from esb.message.masking import MAX_SEARCHED_BYTES, Mask, is_binary, is_packed, searchable_text, spellings_of
 from esb.redaction import HIDDEN, SOURCE_FACTS, hide_quoted
-from esb.routing.masked_text import may_have_renamed_values
-from esb.store.operator import dead_letters
-from esb.store.operator.dead_letters import OperatorAction
-from esb.store.operator.message_queries import Journey, journey
-from esb.store.outbox.delivery_batches import BATCH_NOTE
 
 MAX_HEADER_CHARS: Final = 200
 """Characters of a header that are shown."""

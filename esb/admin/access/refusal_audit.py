@@ -10,9 +10,9 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from esb.admin.access.refusal_journal import LOGIN_REFUSED, REQUEST_REFUSED, UNKNOWN_ACTOR, RefusalJournal
 from esb.admin.access.rights import FIND_PRINCIPAL
 from esb.admin.api.addresses import ACTOR_HEADER
-from esb.runtime.refusal_journal import LOGIN_REFUSED, REQUEST_REFUSED, UNKNOWN_ACTOR, RefusalJournal
 
 CLAIMED_USER: Final[web.RequestKey[str]] = web.RequestKey("claimed_user")
 """The user that a login has named. Only a known one: another name may be a misplaced password."""

@@ -13,9 +13,9 @@ from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import ONLY_ROUTES, WITHHELD, Forbidden
 from esb.admin.serializers import to_plain
+from esb.admin.store import message_queries
 from esb.config.model import Right
 from esb.config.tools.affected_routes import routes_by_target
-from esb.store.operator import message_queries
 
 WITHIN: Final = "within"
 """The parameter with the patterns of the routes that a request is limited to, with commas between them."""

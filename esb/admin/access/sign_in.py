@@ -20,11 +20,11 @@ from esb.admin.access.refusal_audit import CLAIMED_USER
 from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
 from esb.admin.access.sessions import Sessions, cookie_name, is_secure
 from esb.admin.access.sign_in_links import LINKS, TOKEN_FIELD
-from esb.admin.page.rendering import render
 from esb.admin.request_parsing import Forbidden
 from esb.clock import Clock
 from esb.config.credentials import hash_key
 from esb.errors import Busy, EsbError, Unauthorized
+from esb.features.page.rendering import render
 from esb.plugin.callers import Credentials
 
 log = logging.getLogger("esb.admin")

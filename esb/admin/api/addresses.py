@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.store.sqlite.locations import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
+from esb.engine.store.sqlite.locations import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
 
 Address = Path | str
 """The path of a Unix socket, or HOST:PORT."""

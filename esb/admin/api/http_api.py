@@ -25,6 +25,7 @@ from esb.admin.access.payload_audit import PayloadAudit
 from esb.admin.access.providers import Accounts, Answer, Question, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.refusal_audit import RefusalAudit, socket_actor
+from esb.admin.access.refusal_journal import RefusalJournal
 from esb.admin.access.rights import (
     FIND_PRINCIPAL,
     SOCKET_OWNER,
@@ -37,7 +38,6 @@ from esb.admin.access.rights import (
 )
 from esb.admin.access.sign_in import FORM_PATHS, SignIn
 from esb.admin.access.sign_in_links import LINKS, SignInLinks, refuse_link
-from esb.admin.alerts.gauges import read_details
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
     JOURNAL_PATH,
@@ -49,8 +49,6 @@ from esb.admin.api.addresses import (
     page_address,
     short_socket_path,
 )
-from esb.admin.api.cluster_query import SCOPE_HEADER, ClusterQuery
-from esb.admin.api.local_page import open_local_port
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS, Endpoint
@@ -58,19 +56,21 @@ from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
-from esb.admin.page.site import add_pages
-from esb.admin.page.visit import Site
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
+from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store_access import writable_access
 from esb.clock import SystemClock
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.sections.expressions import bus_time_zone
+from esb.engine.bus import Bus
 from esb.errors import ConfigError, EsbError, Problem, describe
+from esb.features.alerts.gauges import read_details
+from esb.features.cluster.cluster_query import SCOPE_HEADER, ClusterQuery
+from esb.features.page.local_page import open_local_port
+from esb.features.page.site import add_pages
+from esb.features.page.visit import Site
 from esb.network.server_tls import ServerTls
-from esb.runtime.bus import Bus
-from esb.runtime.refusal_journal import RefusalJournal
-from esb.store.operator.dead_letters import OperatorAction
 
 log = logging.getLogger("esb.admin")
 

@@ -8,8 +8,8 @@ from typing import Any, Final, get_args
 from msgspec import Struct
 
 from esb.admin.request_parsing import WITHHELD, Forbidden
-from esb.store.operator.replay_runs import Phase
-from esb.store.outbox.positions import highest
+from esb.engine.store.outbox.positions import highest
+from esb.features.replay.replay_runs import Phase
 
 _IDENTITY: Final = (
     ("group", "route", "target"), ("route", "target", "again"), ("route", "kind", "what"), ("book", "name"), ("name",),

@@ -6,6 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from esb.admin.access.logins import NoGroup
+from esb.admin.changes.applying import NoCanary, PlanOutdated, UnknownConfig
+from esb.admin.changes.approvals import NotApproved
+from esb.admin.changes.target_probe import TargetsUnreachable
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.request_parsing import (
     BadRequest,
@@ -18,12 +21,9 @@ from esb.admin.request_parsing import (
     UnknownName,
 )
 from esb.errors import Busy, Closing, ConfigError, Conflict, EsbError, Invalid, MessageError, StoreError, Unauthorized
-from esb.runtime.approvals import NotApproved
-from esb.runtime.canary_control import TrialChanged
-from esb.runtime.config_versions import NoCanary, PlanOutdated, UnknownConfig
-from esb.runtime.table_changes import TableConflict
-from esb.runtime.target_probe import TargetsUnreachable
-from esb.store.subjects.erasure import OnHold
+from esb.features.canary.canary_control import TrialChanged
+from esb.features.erasure.store.erasure import OnHold
+from esb.features.tables.table_changes import TableConflict
 
 _STATUS_OF_ERROR: Mapping[type[EsbError], int] = {
     DraftOutdated: 409, SourceNotClosed: 409, OnHold: 409,

@@ -13,26 +13,26 @@ from msgspec import Struct, to_builtins
 
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.plan_basis import PlanBasis
+from esb.admin.dry_run.impact import DifferenceKind, Impact, impact_on
 from esb.admin.serializers import TargetWaiting, WithNext
+from esb.admin.store.config_history import requested_plan
 from esb.clock import SystemClock
-from esb.config.house_rules.verdict import require_rules
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
+from esb.engine.routing.trial_components import require_listed_hosts
+from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
+from esb.engine.staged.store import topic_events
+from esb.engine.staged.topic_subscriptions import subscription_specs
+from esb.engine.store.outbox.engine_queries import waiting_by_target
+from esb.engine.store.outbox.retarget import count_duplicates
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError, counted
-from esb.ingress.topic_subscriptions import subscription_specs
+from esb.features.policy.verdict import require_rules
 from esb.plugin.registry import Registry
-from esb.routing.dry_run.impact import DifferenceKind, Impact, impact_on
-from esb.routing.stateful.part_reader import MAX_CHUNK_PARTS
-from esb.routing.trial_components import require_listed_hosts
-from esb.store.operator.config_history import requested_plan
-from esb.store.operator.retarget import count_duplicates
-from esb.store.outbox import topic_events
-from esb.store.outbox.engine_queries import waiting_by_target
-from esb.store.reader import open_reader
-from esb.store.sqlite.locations import find_stores
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {
     "fails": "now fail", "passes": "no longer fail", "elsewhere": "go to other targets",

@@ -8,22 +8,23 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TypedDict
 
+from esb.admin.changes import applying as config_versions
+from esb.admin.changes import approvals
+from esb.admin.changes.approvals import BREAK_GLASS
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
 from esb.admin.messages.next_steps import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import ApplyRequest, ApproveRequest, ChangeRequest, Limited, OutputsRequest, SwitchRequest
 from esb.admin.serializers import TargetWaiting, WithNext, format_time
+from esb.admin.store import config_history, dead_letter_queries, outdated_deliveries, replay
+from esb.admin.store.config_history import Plan
+from esb.admin.store.message_queries import DeliveryRow
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_targets
-from esb.runtime import approvals, config_versions
-from esb.runtime.approvals import BREAK_GLASS
-from esb.runtime.bus import Bus
-from esb.store.operator import config_history, dead_letter_queries, outdated_deliveries, replay
-from esb.store.operator.config_history import Plan
-from esb.store.operator.message_queries import DeliveryRow
-from esb.store.outbox import engine_queries
+from esb.engine.bus import Bus
+from esb.engine.store.outbox import engine_queries
 
 
 class VersionJson(TypedDict):

@@ -14,6 +14,7 @@ from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
 from esb.admin.access.route_scope import read_senders
+from esb.admin.changes import applying as config_versions
 from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_limit
@@ -26,11 +27,10 @@ from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import Node, Value, effective_config, list_sections
 from esb.config.tools.graph import list_recipients
+from esb.engine.bus import Bus
 from esb.message.masking import Mask
 from esb.plugin.registry import is_unchanged
 from esb.redaction import HIDDEN, is_login_header
-from esb.runtime import config_versions
-from esb.runtime.bus import Bus
 
 _REFERENCE: Final = re.compile(r"(secret|env|file|credential):\S+")
 _NAMING_KEYS: Final = ("auth",)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypedDict
 
+from esb.admin.dry_run.impact import DifferenceKind
 from esb.redaction import hide_quoted
-from esb.routing.dry_run.impact import DifferenceKind
 
 
 class ChangeJson(TypedDict):

@@ -17,11 +17,11 @@ from esb.admin.changes.plan_main import MadePlan, PlanErrors, PlanJob
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import PlanRequest
+from esb.admin.store import config_history
 from esb.config.locations import differs_from_disk
+from esb.engine.bus import Bus
 from esb.errors import Busy
 from esb.message.masking import Mask
-from esb.runtime.bus import Bus
-from esb.store.operator import config_history
 
 PLAN_TIMEOUT_S: Final = 120.0
 

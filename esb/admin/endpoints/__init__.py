@@ -5,15 +5,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.admin.endpoints.config_drafts import DRAFT_ENDPOINTS
 from esb.admin.endpoints.configuration import CONFIGURATION_ENDPOINTS
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.endpoints.held import HELD_ENDPOINTS
 from esb.admin.endpoints.messages import MESSAGES_ENDPOINTS
 from esb.admin.endpoints.monitoring import MONITORING_ENDPOINTS
 from esb.admin.endpoints.operation import OPERATION_ENDPOINTS
-from esb.admin.endpoints.subjects import SUBJECT_ENDPOINTS
-from esb.admin.endpoints.tables import TABLES_ENDPOINTS
+from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
+from esb.features.erasure.endpoints import SUBJECT_ENDPOINTS
+from esb.features.tables.endpoints import TABLES_ENDPOINTS
 
 __all__ = ["ENDPOINTS", "Endpoint"]
 

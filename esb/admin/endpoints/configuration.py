@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
-from esb.admin.changes.canary import canary_status, promote_canary, start_canary, undo_canary
 from esb.admin.changes.config_versions import (
     apply_plan,
     approve_plan,
@@ -16,9 +15,10 @@ from esb.admin.changes.config_versions import (
 )
 from esb.admin.changes.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
 from esb.admin.changes.plan_process import show_plan
-from esb.admin.changes.shadow_comparison import list_comparisons, reset_comparison
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
+from esb.features.canary.endpoints import canary_status, promote_canary, start_canary, undo_canary
+from esb.features.shadow.endpoints import list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(

@@ -5,22 +5,22 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin import request_types as requests
-from esb.admin.alerts.api import list_alerts, send_test
-from esb.admin.alerts.figures import read_figures
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.audit import list_records, verify_chains
-from esb.admin.monitoring.data_quality import accept_drift, score_routes
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.part_activity import show_activity, show_last_answer
-from esb.admin.monitoring.period_report import report_period
 from esb.admin.monitoring.recent_log import list_log_lines
 from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.summary import read_summary
 from esb.admin.monitoring.system_view import show_system
 from esb.admin.monitoring.traffic import read_graph, read_traffic
+from esb.features.alerts.endpoints import list_alerts, send_test
+from esb.features.alerts.figures import read_figures
+from esb.features.quality.endpoints import accept_drift, score_routes
+from esb.features.report.endpoints import report_period
 
 MONITORING_ENDPOINTS: Final = (
     Endpoint(

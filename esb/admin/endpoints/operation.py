@@ -8,15 +8,15 @@ from esb.admin import request_types as requests
 from esb.admin.changes.waiting_update import compare_waiting, update_waiting
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.operation.acknowledgements import close_acknowledgements, list_acknowledgements
 from esb.admin.operation.backup import back_up_store
-from esb.admin.operation.cluster_members import forget_node, list_nodes
-from esb.admin.operation.counters import confirm_counters, list_counters, set_counter
 from esb.admin.operation.pauses import drain_bus, pause, resume
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH, release_source, seek_source
 from esb.admin.operation.sources import list_sources, reset_source
 from esb.admin.operation.targets import probe_target, reclaim_deliveries, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
+from esb.features.cluster.endpoints import forget_node, list_nodes
+from esb.features.counters.acknowledgements import close_acknowledgements, list_acknowledgements
+from esb.features.counters.endpoints import confirm_counters, list_counters, set_counter
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(

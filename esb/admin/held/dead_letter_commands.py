@@ -50,16 +50,16 @@ from esb.admin.serializers import (
     delivery_json,
     group_json,
 )
+from esb.admin.store import dead_letter_queries, dead_letters, message_queries, replay, waive
+from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
+from esb.admin.store.dead_letters import ActionResult, OperatorAction
+from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.replay import EncodedOutput, Output
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
-from esb.store.operator import dead_letter_queries, dead_letters, message_queries, replay, waive
-from esb.store.operator.dead_letter_queries import DeadLetterRecord, Selection
-from esb.store.operator.dead_letters import ActionResult, OperatorAction
-from esb.store.operator.message_queries import HeldQueue
-from esb.store.operator.replay import EncodedOutput, Output
-from esb.store.outbox import delivery_batches
-from esb.store.outbox.transaction import Transaction
+from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox.transaction import Transaction
 
 BATCH_ROWS = 200
 """Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""

@@ -22,12 +22,12 @@ from esb.admin.serializers import (
     format_time,
     to_text,
 )
+from esb.admin.store import dead_letter_queries, message_queries
+from esb.admin.store.dead_letter_queries import DeadLetterBody, DeadLetterRecord
 from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import rule_name
 from esb.errors import BodyDamaged
 from esb.message.delivery_marks import planned_values
-from esb.store.operator import dead_letter_queries, message_queries
-from esb.store.operator.dead_letter_queries import DeadLetterBody, DeadLetterRecord
 
 PREVIEW_BYTES = 4000
 """Bytes of a body that are shown unless the whole body is requested."""

@@ -6,17 +6,17 @@ from collections.abc import Sequence
 from typing import Any
 
 from esb.admin.messages.next_steps import error_class_of
+from esb.admin.store.dead_letter_queries import DeadLetterRecord
+from esb.engine.bus import Bus
+from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.stored_variables import stored_variables
+from esb.engine.staged.resume import replan
+from esb.engine.store.outbox.engine_queries import message_with_answers
+from esb.engine.store.records import NewBody, OpenMessage
 from esb.errors import MessageError, NotReady
 from esb.message.message import Headers, Message, hops_of
-from esb.routing.compiled_route import CompiledStep
-from esb.routing.planner import Planner
-from esb.routing.stateful.resume import replan
-from esb.routing.step_runner import PlanListener
-from esb.routing.stored_variables import stored_variables
-from esb.runtime.bus import Bus
-from esb.store.operator.dead_letter_queries import DeadLetterRecord
-from esb.store.outbox.engine_queries import message_with_answers
-from esb.store.records import NewBody, OpenMessage
 
 UNSAFE_CLASSES = ("fault", "timeout", "poison")
 """Error classes of messages that may harm the process and are not planned again only to be shown."""

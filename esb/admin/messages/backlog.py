@@ -13,14 +13,14 @@ from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, expla
 from esb.admin.request_parsing import parse_limit, parse_only_routes
 from esb.admin.request_types import WaitingRequest
 from esb.admin.serializers import DeliveryJson, MessageJson, WithNext, delivery_json, format_time, message_json
+from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
-from esb.delivery.flow_control import BY_OPENING_HOURS
-from esb.runtime.bus import Bus
-from esb.store.operator import message_queries, waiting_queries
-from esb.store.outbox import engine_queries
-from esb.store.outbox.aggregates import read_open_groups
-from esb.store.records import StoredPause, is_slip
+from esb.engine.bus import Bus
+from esb.engine.delivery.flow_control import BY_OPENING_HOURS
+from esb.engine.staged.store.aggregates import read_open_groups
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.records import StoredPause, is_slip
 
 
 class WaitingDelivery(DeliveryJson):

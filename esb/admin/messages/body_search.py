@@ -12,11 +12,11 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.access.redactor import Received, Redactor
+from esb.admin.store.message_queries import MessageRow
+from esb.admin.store.message_search import MessageTexts
+from esb.engine.store.outbox.file_names import fold_text
+from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import BodyDamaged, StoreError
-from esb.store.operator.message_queries import MessageRow
-from esb.store.operator.message_search import MessageTexts
-from esb.store.outbox.file_names import fold_text
-from esb.store.sqlite.body_files import BodyFiles
 
 MAX_BODY_BYTES = 1_000_000
 _CONTEXT_CHARS: Final = 60

@@ -10,7 +10,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_words import MAX_NAMED_IDS, format_name
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import NamesRequest
-from esb.store.operator import message_keys
+from esb.admin.store import message_keys
 
 
 class MessageNames(TypedDict):

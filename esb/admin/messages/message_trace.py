@@ -7,24 +7,25 @@ from contextlib import asynccontextmanager
 
 from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.explain import Explanation, explain
+from esb.admin.dry_run.explain_lines import ExplainLine
 from esb.admin.messages.message_view import DeliveryDetails, MessageDetails, findable_by, show_message
 from esb.admin.messages.search_terms import finds_any_spelling
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import Forbidden, NotFound, parse_only_routes, parse_time
 from esb.admin.request_types import ExplainRequest, TraceRequest
 from esb.admin.serializers import AttemptJson, WithNext, format_time, to_plain
-from esb.cluster.nodes.key_routing import forwarded_ids
+from esb.admin.store import message_queries
+from esb.admin.store.message_queries import Journey
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
-from esb.ingress.topic_subscriptions import event_source_id
+from esb.engine.routing.content_router import CaseDecision
+from esb.engine.staged.store import topic_events
+from esb.engine.staged.topic_subscriptions import event_source_id
+from esb.engine.store.outbox import engine_queries
+from esb.features.cluster.nodes.key_routing import forwarded_ids
 from esb.message.ids import uid_of_source_id
 from esb.plugin.registry import Registry
-from esb.routing.content_router import CaseDecision
-from esb.routing.dry_run.explain import Explanation, explain
-from esb.routing.dry_run.explain_lines import ExplainLine
-from esb.store.operator import message_queries
-from esb.store.operator.message_queries import Journey
-from esb.store.outbox import engine_queries, topic_events
 
 MAX_PARTS = 10
 """Parts of one message that are listed; parts with problems come first."""

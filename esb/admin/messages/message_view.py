@@ -23,10 +23,10 @@ from esb.admin.serializers import (
     to_plain,
     with_whole_size,
 )
-from esb.store.operator import message_queries
-from esb.store.operator.message_queries import MessageRow
-from esb.store.outbox import sent_records
-from esb.store.records import MessageState
+from esb.admin.store import message_queries
+from esb.admin.store.message_queries import MessageRow
+from esb.engine.store.outbox import sent_records
+from esb.engine.store.records import MessageState
 
 
 class MessageList(TypedDict):

@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from esb.admin.store.dead_letter_queries import DeadLetterRecord
+from esb.admin.store.message_queries import Journey
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules
-from esb.store.operator.dead_letter_queries import DeadLetterRecord
-from esb.store.operator.message_queries import Journey
-from esb.store.outbox.rows import HELD_STATES
-from esb.store.records import NO_CASE
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import NO_CASE
 
 _CLASS_OF_CODE = {
     "M21": "decode", "M22": "encode", "M23": "invalid", "M24": "unroutable", "M25": "expression", "M26": "timeout",

@@ -15,25 +15,25 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.changes.applying import load_config
+from esb.admin.dry_run.replan import Replanner, load_definition, open_replanner
 from esb.admin.request_parsing import NotFound
+from esb.admin.store import message_queries
+from esb.admin.store.config_history import history
+from esb.admin.store.message_queries import Journey
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import plugins_folder
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
+from esb.engine.bus import Bus
+from esb.engine.routing.content_router import CaseDecision, Router
+from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry, load_plugins
 from esb.plugin.watchdog import Watchdog
-from esb.routing.content_router import CaseDecision, Router
-from esb.routing.dry_run.replan import Replanner, load_definition, open_replanner
-from esb.routing.step_runner import DecisionLog
-from esb.runtime.bus import Bus
-from esb.runtime.config_versions import load_config
-from esb.store.operator import message_queries
-from esb.store.operator.config_history import history
-from esb.store.operator.message_queries import Journey
-from esb.store.outbox import engine_queries
 
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""

@@ -17,11 +17,11 @@ from esb.admin.messages.search_terms import find_key_starts, name_in_search, sho
 from esb.admin.request_parsing import BadRequest, Forbidden, check_name, parse_limit, parse_only_routes, parse_time
 from esb.admin.request_types import SearchRequest
 from esb.admin.serializers import MessageJson, message_json
-from esb.store.operator import message_search
-from esb.store.operator.message_queries import MessageRow
-from esb.store.operator.message_search import MessageTexts, Position, Search
-from esb.store.outbox.file_names import fold_text, received_name
-from esb.store.records import MessageState
+from esb.admin.store import message_search
+from esb.admin.store.message_queries import MessageRow
+from esb.admin.store.message_search import MessageTexts, Position, Search
+from esb.engine.store.outbox.file_names import fold_text, received_name
+from esb.engine.store.records import MessageState
 
 SEARCH_STATES: Final = (*get_args(MessageState), "parked")
 PAGE_SIZE: Final = 50

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.store import message_keys
+from esb.admin.store.message_search import KeyMatch, KeyStart, Search
 from esb.config.sections.part_keys import part_keys
+from esb.engine.store.encryption.columns import fold_key
+from esb.engine.store.outbox.file_names import fold_text
 from esb.message.config_format import ConfigFormat
 from esb.message.ids import UID_PATTERN
 from esb.message.value_rules import usual_spellings
-from esb.store.encryption.columns import fold_key
-from esb.store.operator import message_keys
-from esb.store.operator.message_search import KeyMatch, KeyStart, Search
-from esb.store.outbox.file_names import fold_text
 
 MIN_START_CHARS: Final = 2
 MAX_SPELLINGS: Final = 50

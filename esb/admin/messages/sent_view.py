@@ -6,12 +6,12 @@ from typing import NotRequired, TypedDict
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.serializers import BodyJson, format_time, with_whole_size
+from esb.admin.store.message_queries import DeliveryRow
 from esb.admin.store_access import StoreAccess
-from esb.delivery.sent_record import MAX_ANSWER_BYTES
-from esb.store.operator.message_queries import DeliveryRow
-from esb.store.outbox.sent_records import StoredSent
-from esb.store.records import SentRecord
-from esb.store.sqlite import body_table
+from esb.engine.delivery.sent_record import MAX_ANSWER_BYTES
+from esb.engine.store.outbox.sent_records import StoredSent
+from esb.engine.store.records import SentRecord
+from esb.engine.store.sqlite import body_table
 
 
 class SentJson(TypedDict):

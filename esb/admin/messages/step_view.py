@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NotRequired, TypedDict
 
 from esb.admin.access.redactor import WITHHELD, Redactor
+from esb.admin.dry_run.explain import explain
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.dry_run.step_outputs import OutputCollector, Snapshot, StepOutput
 from esb.admin.serializers import BodyJson, to_plain, with_whole_size
+from esb.engine.store.records import OpenMessage
 from esb.message.diff import mark_lines
-from esb.routing.dry_run.explain import explain
-from esb.routing.dry_run.replan import Replanner
-from esb.routing.dry_run.step_outputs import OutputCollector, Snapshot, StepOutput
-from esb.store.records import OpenMessage
 
 MAX_BODY_CHARS: Final = 16_000
 """Characters of one body that are shown."""

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
-from esb.store.outbox import accounting
+from esb.engine.store.outbox import accounting
 
 
 class BookJson(TypedDict):

@@ -15,14 +15,14 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import RecordsRequest, VerifyRequest
 from esb.admin.serializers import format_time
+from esb.admin.store.journal_check import STEP_RECORDS, Progress, verify_step
 from esb.admin.store_access import Query
-from esb.cluster.workers.retired_stores import RETIRED_FOLDER
 from esb.config.locations import bus_data_folder
-from esb.store.operator import journal_chain
-from esb.store.operator.journal_chain import Link, Record
-from esb.store.operator.journal_check import STEP_RECORDS, Progress, verify_step
-from esb.store.reader import open_reader
-from esb.store.sqlite.open_checks import DATABASE_NAME
+from esb.engine.store import journal_chain
+from esb.engine.store.journal_chain import Link, Record
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.features.workers.retired_stores import RETIRED_FOLDER
 
 T = TypeVar("T")
 

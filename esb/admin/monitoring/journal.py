@@ -11,8 +11,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
-from esb.store.operator import message_queries
-from esb.store.operator.dead_letters import OperatorAction
+from esb.admin.store import message_queries
+from esb.admin.store.dead_letters import OperatorAction
 
 
 class ActionJson(TypedDict):

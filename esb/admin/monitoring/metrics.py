@@ -9,9 +9,9 @@ from typing import Final
 from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter, Histogram, Metric, Summary, generate_latest
 
-from esb.admin.alerts.gauges import Details, alarm_gauges
 from esb.admin.monitoring.incidents import Status
 from esb.admin.monitoring.status_gauges import status_gauges
+from esb.features.alerts.gauges import Details, alarm_gauges
 from esb.redaction import printable
 
 BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)

@@ -10,11 +10,11 @@ from esb.admin.held.dead_letter_commands import details_reader
 from esb.admin.messages.waiting_reasons import last_error_text
 from esb.admin.request_types import ActivityRequest, LastAnswerRequest
 from esb.admin.serializers import format_time
+from esb.admin.store import message_queries, part_activity
 from esb.config.policies.circuit_breaker import OPEN_REASON
-from esb.delivery.lane import Lane
-from esb.store.operator import message_queries, part_activity
-from esb.store.outbox import engine_queries
-from esb.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
+from esb.engine.delivery.lane import Lane
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
 
 HOURS: Final = 24
 MAX_ATTEMPTS: Final = 10

@@ -10,14 +10,14 @@ from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
-from esb.admin.monitoring.cluster_status import polling_nodes
 from esb.admin.monitoring.route_activity import RouteActivity, list_route_recipients, read_activity
 from esb.admin.serializers import format_time
+from esb.admin.store import message_queries, waiting_queries
 from esb.config.model import RouteSpec
-from esb.ingress.source_runner import SourceState
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.store.outbox import engine_queries, repairs
+from esb.features.cluster.cluster_status import polling_nodes
 from esb.message.masking import mask
-from esb.store.operator import message_queries, waiting_queries
-from esb.store.outbox import engine_queries, repairs
 
 
 class RouteStatus(RouteActivity):

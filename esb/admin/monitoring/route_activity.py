@@ -6,13 +6,13 @@ from datetime import datetime
 from typing import TypedDict
 
 from esb.admin.serializers import format_time
+from esb.admin.store.last_messages import read_last_messages
 from esb.admin.store_access import Query
 from esb.config.lint.review_days import is_review_overdue
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import list_recipients
-from esb.runtime.bus import Bus
-from esb.store.operator.last_messages import read_last_messages
+from esb.engine.bus import Bus
 
 
 class RouteActivity(TypedDict):

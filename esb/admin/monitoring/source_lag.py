@@ -6,8 +6,8 @@ from math import ceil
 from typing import NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.ingress.source_runner import sources_of
-from esb.runtime.source_lag import LagReading
+from esb.admin.monitoring.lag_meter import LagReading
+from esb.engine.ingress.source_runner import sources_of
 
 
 class SourceLag(TypedDict):

@@ -6,20 +6,21 @@ import logging
 import shutil
 from typing import NotRequired, TypedDict
 
-from esb.admin.alerts.records import IncidentJson, channel_problems, incident_json, read_incidents
-from esb.admin.changes.shadow_comparison import ComparisonCounts
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
-from esb.admin.monitoring.cluster_status import NodeStatus, count_lost_queues, list_node_states
 from esb.admin.monitoring.health import list_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson, format_time
-from esb.routing.shadow_comparison import compared_targets
-from esb.store.operator import dead_letter_queries
-from esb.store.outbox import accounting, shadow_answers
+from esb.admin.store import dead_letter_queries
+from esb.engine.store.outbox import accounting
+from esb.features.alerts.records import IncidentJson, channel_problems, incident_json, read_incidents
+from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, list_node_states
+from esb.features.shadow import shadow_answers
+from esb.features.shadow.endpoints import ComparisonCounts
+from esb.features.shadow.shadow_comparison import compared_targets
 
 
 class CanaryFigures(TypedDict):

@@ -8,9 +8,9 @@ from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.config.model import Config, TopicSpec
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
+from esb.engine.bus import Bus
+from esb.engine.staged.store import topic_events
 from esb.message.topic_names import topic_matches
-from esb.runtime.bus import Bus
-from esb.store.outbox import topic_events
 
 
 class SubscriptionLag(TypedDict):

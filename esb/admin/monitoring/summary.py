@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from esb.admin.alerts.records import read_incidents
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
+from esb.admin.store import route_figures
 from esb.config.sections.table_uses import find_table_uses
-from esb.store.operator import route_figures
+from esb.features.alerts.records import read_incidents
 
 
 class Summary(TypedDict):

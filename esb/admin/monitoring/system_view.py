@@ -9,12 +9,12 @@ from typing import Final, TypedDict, cast
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
+from esb.admin.store import disk_usage
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.config.tools.plugin_usage import describe_plugin, find_plugin_usage
+from esb.engine.store.retention import default_space_bytes
 from esb.plugin.registry import Registry
-from esb.store.operator import disk_usage
-from esb.store.retention import default_space_bytes
 
 _VERSION: Final = version("esb")
 

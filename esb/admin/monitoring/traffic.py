@@ -12,16 +12,16 @@ from typing import Any, NotRequired, TypedDict
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedTime, format_time
+from esb.admin.store import route_figures
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import RouteLinks, System, build_graph
+from esb.engine.bus import Bus
+from esb.engine.store.outbox.accounting import HOUR_S
 from esb.message.masking import mask
-from esb.runtime.bus import Bus
-from esb.runtime.traffic_meter import TrafficMeter
-from esb.store.operator import route_figures
-from esb.store.outbox.accounting import HOUR_S
 
 
 class Rates(TypedDict):

@@ -13,7 +13,7 @@ from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import BackupRequest
 from esb.admin.serializers import WithNext
 from esb.clock import SystemClock
-from esb.cluster.workers.backup import back_up_all
+from esb.features.workers.backup import back_up_all
 
 log = logging.getLogger("esb.admin")
 

@@ -13,7 +13,7 @@ from esb.admin.request_parsing import BadRequest, check_name, parse_action, pars
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
 from esb.config.model import RouteSpec, TargetSpec
-from esb.delivery.flow_control import BY_OPENING_HOURS
+from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.errors import EsbError
 
 log = logging.getLogger("esb.admin")

@@ -12,18 +12,18 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, SourceNotClosed, check_name, parse_action, parse_time
 from esb.admin.request_types import ReleaseSourceRequest, SeekSourceRequest
 from esb.admin.serializers import WithNext
-from esb.admin.tables.members import ask_members
 from esb.clock import SystemClock
-from esb.cluster.workers.other_positions import read_all_positions
 from esb.config.locations import bus_data_folder
 from esb.config.model import SourceSpec
 from esb.config.with_plugins import load_config_plugins
+from esb.engine.ingress.source_runner import sources_of
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe
-from esb.ingress.source_runner import sources_of
+from esb.features.tables.members import ask_members
+from esb.features.workers.other_positions import read_all_positions
 from esb.plugin.interfaces import Seek
 from esb.redaction import printable
-from esb.routing.component_services import BusServices
-from esb.store.outbox import positions
 
 SEEK_PATH: Final = "/sources/seek"
 RELEASE_PATH: Final = "/sources/release"

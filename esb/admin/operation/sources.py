@@ -13,15 +13,15 @@ from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
-from esb.cluster.workers.worker_group import WorkerGroup
+from esb.admin.store import dead_letters, source_resets
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
-from esb.ingress.source_runner import sources_of
-from esb.store.operator import dead_letters, source_resets
-from esb.store.outbox import positions
-from esb.store.outbox.transaction import Transaction
-from esb.store.sqlite import cursor_table
-from esb.store.sqlite.locations import read_worker_count
+from esb.engine.ingress.source_runner import sources_of
+from esb.engine.store.outbox import positions
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.locations import read_worker_count
+from esb.features.workers.worker_group import WorkerGroup
 
 
 class SourcePosition(TypedDict):

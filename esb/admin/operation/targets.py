@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from esb.admin.changes.target_probe import diagnose_target
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import TargetAction, TargetRequest
 from esb.admin.serializers import WithNext
-from esb.runtime.target_probe import diagnose_target
-from esb.store.operator import dead_letters, waiting_queries
+from esb.admin.store import dead_letters, waiting_queries
 
 
 class Retried(WithNext):

@@ -9,11 +9,11 @@ from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
+from esb.admin.store import dead_letters
 from esb.config.model import TopicSpec
 from esb.config.sections.topics import local_subscriptions, publications
-from esb.store.operator import dead_letters
-from esb.store.outbox import topic_events
-from esb.store.outbox.transaction import Transaction
+from esb.engine.staged.store import topic_events
+from esb.engine.store.outbox.transaction import Transaction
 
 
 class TopicJson(TypedDict):

@@ -245,7 +245,7 @@ _SOURCE_FACTS: Final = ("from", "source", "off", "paused")
 
 
 def _effect(kind: str, name: str, path: tuple[str, ...], before: Config, after: Config) -> Effect:
-    """The effect of a change, as `esb.runtime.reload` carries it out."""
+    """The effect of a change, as `esb.engine.reload` carries it out."""
     match kind:
         case "bus":
             return "in place" if path[0] in NO_RESTART else "refuse"

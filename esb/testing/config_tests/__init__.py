@@ -13,16 +13,16 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.dry_run.explain import Explanation, example_message, explain
+from esb.admin.dry_run.replan import open_replanner
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
 from esb.config.sections.topics import reached_routes
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.engine.staged.store import aggregates
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
-from esb.routing.dry_run.explain import Explanation, example_message, explain
-from esb.routing.dry_run.replan import open_replanner
-from esb.store.outbox import aggregates
 from esb.testing.config_tests.coverage import Coverage
 from esb.testing.config_tests.crash import memory_folder
 from esb.testing.config_tests.expectations import check_expectations, redact_failures

@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from esb.config.lint.contract_shape import Shape, read_shape
 from esb.config.model import Config, RouteSpec, StepSpec
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.step_runner import PlanListener
 from esb.message.message import Message, MessageScope
-from esb.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
-from esb.routing.component_services import BusServices
-from esb.routing.step_runner import PlanListener
 from esb.testing.config_tests.expectations import decode_body
 from esb.testing.config_tests.run_one import MessageOutcome
 from esb.testing.harness import Harness

@@ -11,10 +11,10 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from esb.engine.store.records import NewMessage, Stored
+from esb.engine.store.restored_copy import save_file_numbers
 from esb.errors import ConfigError, Problem
 from esb.plugin.interfaces import Accepted
-from esb.store.operator.restored_copy import save_file_numbers
-from esb.store.records import NewMessage, Stored
 from esb.testing.harness import RARE_MAINTENANCE_S, Double, Harness, open_config_harness
 
 MAX_VIRTUAL_S = 30 * 86400.0

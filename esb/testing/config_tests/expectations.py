@@ -13,11 +13,11 @@ import msgspec
 
 from esb.config.model import Config, ScenarioSpec
 from esb.config.pseudonyms import build_mask
+from esb.engine.routing.component_services import BusServices
 from esb.errors import MessageError
 from esb.message.content_type import ContentType
 from esb.message.message import Headers, Message
 from esb.plugin.option_types import Duration
-from esb.routing.component_services import BusServices
 from esb.testing.config_tests.run_one import MessageOutcome
 from esb.testing.harness import Received
 

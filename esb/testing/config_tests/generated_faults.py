@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from esb.clock import VirtualClock
 from esb.config.lint.contract_shape import read_shape
 from esb.config.model import Config, RouteSpec, TestSpec
+from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, MessageError, Problem
 from esb.plugin.registry import Registry
-from esb.routing.component_services import BusServices
 from esb.testing.config_tests import dry_run_message
 from esb.testing.config_tests.coverage import field_paths
 from esb.testing.config_tests.expectations import count_delivered

@@ -8,17 +8,17 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.message_queries import DeliveryRow, Journey
+from esb.admin.store.probe_messages import ProbeFamily, discard_family, read_family
 from esb.config.model import ScenarioSpec
+from esb.engine.bus import Bus
+from esb.engine.routing.probe_mark import NOT_SENT, ProbeMark
+from esb.engine.store.outbox.accounting import PROBE_CALLER
+from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import EsbError, Invalid
 from esb.plugin.interfaces import Incoming
 from esb.plugin.option_types import Duration
-from esb.routing.probe_mark import NOT_SENT, ProbeMark
-from esb.runtime.bus import Bus
-from esb.store.operator.dead_letters import OperatorAction
-from esb.store.operator.message_queries import DeliveryRow, Journey
-from esb.store.operator.probe_messages import ProbeFamily, discard_family, read_family
-from esb.store.outbox.accounting import PROBE_CALLER
-from esb.store.records import Settlement, StoredDelivery
 from esb.testing.config_tests.expectations import check_expectations, redact_failures
 from esb.testing.config_tests.run_one import MessageOutcome, given_headers, sender_reply
 from esb.testing.harness import Received

@@ -9,13 +9,13 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from esb.admin.monitoring.format_notes import format_reason
+from esb.admin.store.message_queries import DeliveryRow, Journey, MessageRow
 from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.errors import Conflict, Invalid
+from esb.features.counters import numbers
 from esb.plugin.interfaces import Accepted, Reply
 from esb.plugin.option_types import Duration
-from esb.runtime.format_notes import format_reason
-from esb.store.counters import numbers
-from esb.store.operator.message_queries import DeliveryRow, Journey, MessageRow
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
 from esb.testing.harness import Harness, Received
 

@@ -10,10 +10,10 @@ from typing import Any, Final, NoReturn
 
 from esb.config.lint.given_fields import fields_of_source
 from esb.config.model import Config
+from esb.engine.routing.component_services import BusServices, Health
 from esb.errors import EsbError, describe
 from esb.plugin.component import ANY_FIELD, Component
 from esb.plugin.samples import SourcePeer, Verdict
-from esb.routing.component_services import BusServices, Health
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.scripted_accept import ScriptedAccept

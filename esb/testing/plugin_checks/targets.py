@@ -12,15 +12,15 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from esb.delivery.delivery_builder import compile_templates
+from esb.engine.delivery.delivery_builder import compile_templates
+from esb.engine.routing.compiled_route import fill_template
+from esb.engine.routing.component_services import BusServices
 from esb.errors import DeliveryError, MaybeSent, MessageError, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.exchange import Exchange
 from esb.message.ids import new_uid
 from esb.message.message import Delivery, Headers, Message
 from esb.plugin.interfaces import BatchTarget, Receipt
 from esb.plugin.samples import Move, Script
-from esb.routing.compiled_route import fill_template
-from esb.routing.component_services import BusServices
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, NotOpened, Trial

@@ -12,12 +12,12 @@ from typing import Any, Final, TypeVar
 
 from esb.clock import SystemClock
 from esb.config.model import ComponentSpec, Config
+from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, describe, failing_line
 from esb.plugin.blocking_adapter import open_component
 from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry
 from esb.plugin.samples import Sample
-from esb.routing.component_services import BusServices
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Report, Request, Stuck, Violation
 from esb.testing.plugin_checks.observer import Observer, count_resources

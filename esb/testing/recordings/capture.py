@@ -11,18 +11,18 @@ from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from msgspec.structs import replace
 
+from esb.admin.store import recent_traffic
 from esb.config.model import StepSpec
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.outbox.engine_queries import body_sha256
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded
 from esb.plugin.interfaces import Codec
 from esb.plugin.members import CodecMembers
 from esb.redaction import is_login_header
-from esb.routing.component_services import BusServices
-from esb.store.operator import recent_traffic
-from esb.store.outbox.engine_queries import body_sha256
-from esb.store.reader import open_reader
-from esb.store.sqlite.body_files import BodyFiles
-from esb.store.sqlite.locations import find_stores
 from esb.testing.recordings.anonymizer import Anonymizer
 from esb.testing.recordings.folder import Recorded
 

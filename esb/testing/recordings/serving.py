@@ -12,10 +12,10 @@ import msgspec
 
 from esb.clock import SystemClock
 from esb.config.model import ComponentSpec, Config, TargetSpec
+from esb.engine.routing.component_services import BusServices
 from esb.network.options import PoolOptions, PortOptions
 from esb.plugin.interfaces import Accepted, Component, Incoming, Reply
 from esb.plugin.registry import Registry
-from esb.routing.component_services import BusServices
 from esb.testing.recordings.folder import Recorded, Recording, media_type_of
 
 _OF_ONE_SIDE = frozenset({*PoolOptions.__struct_fields__, *PortOptions.__struct_fields__})

@@ -6,7 +6,7 @@ other systems send (property_parser.py). Its errors do not show whether a messag
 message is sent by itself: the same loop from queue to queue reaches twice the rate on this client, with a seventh of
 the CPU time (benchmarks/amqp.py).
 
-The nodes of esb use aio-pika between themselves; esb/cluster/rabbitmq/connect.py gives the reason.
+The nodes of esb use aio-pika between themselves; esb/features/cluster/rabbitmq/connect.py gives the reason.
 """
 
 from __future__ import annotations

@@ -18,18 +18,18 @@ from support.page_client import read_page
 
 from esb import Reply
 from esb.admin.access.redactor import NO_RIGHT, Redactor
-from esb.admin.config_drafts.editing import open_file
+from esb.admin.changes import applying as config_versions
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import ENDPOINTS
-from esb.admin.held.replays import show_replay, start_replay
 from esb.admin.messages.message_view import show_message
+from esb.admin.store import message_queries
 from esb.admin.store_access import open_read_access, writable_access
-from esb.auth import new_key
+from esb.auth.auths import new_key
 from esb.cli import esb
 from esb.config.loader import load
+from esb.features.drafts.editing import open_file
+from esb.features.replay.endpoints import show_replay, start_replay
 from esb.plugin.registry import load_plugins
-from esb.runtime import config_versions
-from esb.store.operator import message_queries
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 CONTRACT = """

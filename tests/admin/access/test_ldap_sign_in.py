@@ -18,7 +18,7 @@ from support.servers.slapd import BASE, Slapd, entry, running_slapd
 from support.users import SECTIONS
 
 from esb import Caller, Credentials
-from esb.auth import open_auth
+from esb.auth.auths import open_auth
 from esb.cli.client import call_http
 from esb.config.loader import load
 from esb.errors import ProviderUnavailable, Unauthorized

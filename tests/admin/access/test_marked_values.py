@@ -27,7 +27,7 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.cli import esb
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 
 WITHOUT_MESSAGES = {
     "run", "mock", "init", "new", "plugin", "library", "schemas", "key", "user", "docs", "contracts", "restore",

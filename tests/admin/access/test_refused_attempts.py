@@ -13,11 +13,11 @@ from support.users import USERS, bearer, sign_in
 from support.waiting import until
 
 from esb.admin.access import logins
-from esb.auth import new_key
+from esb.admin.access.refusal_journal import MAX_ACTORS, MAX_RECORDS, PERIOD_S, RefusalJournal
+from esb.admin.store.dead_letters import OperatorAction
+from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.errors import StoreFull
-from esb.runtime.refusal_journal import MAX_ACTORS, MAX_RECORDS, PERIOD_S, RefusalJournal
-from esb.store.operator.dead_letters import OperatorAction
 
 CONFIG = 'esb = 1\n[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'
 CONFIG += 'owner = "Sales"\n'

@@ -21,8 +21,8 @@ from esb.admin.endpoints import ENDPOINTS
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus, open_bus
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from support.encryption import encrypting
 from support.waiting import until
 
 from esb.admin.api.http_api import create_control_bus
+from esb.admin.dry_run.impact import impact_on
 from esb.admin.held.dead_letter_commands import edit_held, release_held
-from esb.admin.held.replays import preview_replay, show_replay, start_replay
-from esb.routing.dry_run.impact import impact_on
+from esb.features.replay.endpoints import preview_replay, show_replay, start_replay
 from esb.testing.harness import Harness, open_harness
 
 LARGE = b'{"pay":"100.00","text":"%b"}' % (b"x" * 70_000)

@@ -18,7 +18,7 @@ from esb.admin.api.merge_responses import merge_values
 from esb.admin.messages import body_search, search
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.request_parsing import BadRequest, Forbidden, UnknownName
-from esb.store.operator import message_search
+from esb.admin.store import message_search
 from esb.testing.harness import Harness
 
 CASES = """cases = [

@@ -16,7 +16,7 @@ from esb.admin.messages.message_trace import explain_message
 from esb.admin.messages.message_view import show_message
 from esb.admin.messages.playground import explain_pasted
 from esb.admin.request_parsing import BadRequest
-from esb.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.testing.harness import Harness
 
 

@@ -16,13 +16,13 @@ from support.http_peer import peer
 from support.log_source import change_log
 from support.waiting import until
 
-from esb.admin.alerts.watcher import AlertWatcher, group_reader
 from esb.admin.api.http_api import AdminApi, create_control_bus
 from esb.admin.api.merge_responses import merge_values
+from esb.admin.monitoring import lag_meter as source_lag
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.cli.sources import describe_lag
-from esb.runtime import source_lag
+from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """

@@ -23,7 +23,7 @@ from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
-from esb.runtime.bus import open_bus
+from esb.engine.bus import open_bus
 
 CONFIG = """
 esb = 1

@@ -15,7 +15,7 @@ from esb.config.contracts import ContractFolder
 from esb.config.contracts.review import check_contracts, find_incompatibilities
 from esb.config.contracts.versions import sort_versions
 from esb.config.loader import load
-from esb.routing.component_services import BusServices
+from esb.engine.routing.component_services import BusServices
 
 TODAY = date(2026, 12, 17)
 

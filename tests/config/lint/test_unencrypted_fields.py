@@ -10,8 +10,8 @@ import pytest
 from esb_plugins.adapters.soap.sample import WSDL
 
 from esb.config.loader import load
+from esb.engine.routing.trial_components import open_components
 from esb.plugin.registry import load_plugins
-from esb.routing.trial_components import open_components
 from esb.testing.harness import write_config
 
 REGISTRY = load_plugins()

@@ -11,7 +11,7 @@ import pytest
 from support.skipping_clock import SkippingClock
 
 from esb import Busy, Caller, Credentials, EsbError, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
-from esb.auth import new_key, open_auth
+from esb.auth.auths import new_key, open_auth
 from esb.config.model import AuthSpec, CallerCheck
 from esb.errors import SecretMissing
 from esb.network.callers import plugin_check

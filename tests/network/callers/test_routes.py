@@ -27,15 +27,15 @@ from support.ports import free_port
 from support.soap_server import FILES, ORDER, PLACED, envelope
 from support.waiting import until
 
-from esb.admin.alerts.api import list_alerts
-from esb.admin.alerts.watcher import AlertWatcher, group_reader
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
-from esb.auth import new_key
+from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load_with_problems
+from esb.features.alerts.endpoints import list_alerts
+from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.network.callers import gate, key_set
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness

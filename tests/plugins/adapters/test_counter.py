@@ -8,10 +8,10 @@ import pytest
 from support import held_items
 from support.interchanges import HEAD, ship
 
-from esb.routing.dry_run.impact import impact_on
-from esb.store.counters import numbers
-from esb.store.operator.dead_letter_queries import Selection
-from esb.store.operator.dead_letters import OperatorAction
+from esb.admin.dry_run.impact import impact_on
+from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import OperatorAction
+from esb.features.counters import numbers
 from esb.testing.harness import Harness, open_harness
 
 ENRICH = '{ enrich = "number", with = "{body.company}", into = "body.number" }'

@@ -12,9 +12,9 @@ from esb_plugins.adapters.memory import delivered
 from support.waiting import until
 
 from esb.config.model import Config
+from esb.engine.bus import open_bus
+from esb.engine.reload import switch_config
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import open_bus
-from esb.runtime.reload import switch_config
 from esb.testing.plugin_checks.examples import Example
 
 REGISTRY = load_plugins()

@@ -12,8 +12,8 @@ from support.days import configure
 
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.engine.routing.component_services import BusServices
 from esb.plugin.registry import load_plugins
-from esb.routing.component_services import BusServices
 
 DAY, ISO, DIGITS = date(2026, 12, 24), "2026-12-24", "20261224"
 MIDNIGHT = "2026-12-23T23:00:00Z"

@@ -23,11 +23,11 @@ from support.servers.gnupg import PASSPHRASE, GnuPG, gnupg
 from support.waiting import block_until, until
 
 from esb import MessageError, Rejected
-from esb.admin.alerts.figures import read_certificates
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.held.dead_letter_commands import list_held
-from esb.admin.held.replays import preview_replay
 from esb.admin.messages.message_view import show_message
+from esb.features.alerts.figures import read_certificates
+from esb.features.replay.endpoints import preview_replay
 from esb.testing.harness import Harness, open_harness, write_config
 from esb.testing.plugin_checks import check_shipped
 

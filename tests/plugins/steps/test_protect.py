@@ -16,12 +16,12 @@ from support.dry_runs import run_command
 
 from esb import MessageError, NotReady, Reply
 from esb.admin.api.http_api import create_control_bus
-from esb.admin.held.replays import preview_replay
+from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes
+from esb.features.canary import canary_control
+from esb.features.replay.endpoints import preview_replay
 from esb.keys import parse_keys
-from esb.routing.dry_run.impact import impact_on
-from esb.runtime import canary_control
 from esb.testing.harness import Harness, open_harness, write_config
 
 OLD, NEW = "an-old-key-that-only-tests-ever-use", "a-new-key-that-only-tests-ever-use-"

@@ -9,12 +9,12 @@ import pytest
 from support.message_outcomes import balanced, fate
 
 from esb import Reply
+from esb.admin.dry_run.explain import example_message, explain
+from esb.admin.dry_run.replan import open_replanner
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name
 from esb.plugin.registry import load_plugins
-from esb.routing.dry_run.explain import example_message, explain
-from esb.routing.dry_run.replan import open_replanner
 from esb.testing.harness import open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

@@ -9,14 +9,14 @@ from collections.abc import Mapping
 import pytest
 from support import held_items
 
+from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
+from esb.admin.dry_run.replan import open_replanner
+from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import OperatorAction
 from esb.errors import Invalid
 from esb.message.masking import Mask
 from esb.plugin.interfaces import Reply
 from esb.plugin.watchdog import Watchdog
-from esb.routing.dry_run.failed_deliveries import read_stored, try_stored
-from esb.routing.dry_run.replan import open_replanner
-from esb.store.operator.dead_letter_queries import Selection
-from esb.store.operator.dead_letters import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 HEAD = """esb = 1

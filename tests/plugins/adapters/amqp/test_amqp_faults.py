@@ -14,8 +14,8 @@ from support.fault_proxy import Proxy
 from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import until
 
+from esb.engine.bus import Bus
 from esb.plugin.interfaces import Incoming
-from esb.runtime.bus import Bus
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from support.amqp_bus import codes, running, state
 from support.servers.tls_rabbit import PASSWORD, QUOTED, Guarded
 from support.waiting import until
 
+from esb.engine.bus import Bus
 from esb.plugin.interfaces import Incoming
-from esb.runtime.bus import Bus
 
 
 def config_text(guarded: Guarded, folder: Path, *, ca: str = "ca", cert: str = "client", vhost: str = QUOTED) -> str:

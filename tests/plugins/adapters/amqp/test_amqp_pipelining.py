@@ -21,13 +21,13 @@ from support.fault_proxy import Proxy
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.engine.bus import Bus
+from esb.engine.ingress import send_first
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.store import unsaved_messages
+from esb.engine.store.store import Store
 from esb.errors import Busy
-from esb.ingress import send_first
-from esb.ingress.acceptor import Acceptor
 from esb.plugin.interfaces import Incoming
-from esb.runtime.bus import Bus
-from esb.store import unsaved_messages
-from esb.store.store import Store
 
 SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
 

@@ -20,10 +20,10 @@ from support.plugin_context import FakeServices, make_context
 from support.waiting import until
 
 from esb import Duration
+from esb.admin.store.dead_letter_queries import read_dead_letters
 from esb.clock import VirtualClock
+from esb.engine.bus import Bus
 from esb.errors import OptionError
-from esb.runtime.bus import Bus
-from esb.store.operator.dead_letter_queries import read_dead_letters
 
 CONFIG = """
 esb = 1

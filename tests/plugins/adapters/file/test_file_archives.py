@@ -23,7 +23,7 @@ from support.file_bus import file_bus
 from support.waiting import until
 
 from esb import Accept, MessageError, Size
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 
 CONFIG = """
 esb = 1

@@ -16,7 +16,7 @@ from support.faulty_bus import resident, small_disk
 from support.file_bus import file_bus
 from support.waiting import delay_fault, until
 
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 
 CONFIG = """
 esb = 1

@@ -27,8 +27,8 @@ from support.waiting import until
 
 from esb import Duration, OptionError
 from esb.config.loader import load_with_problems
+from esb.engine.bus import Bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import Bus
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY = 86_400.0

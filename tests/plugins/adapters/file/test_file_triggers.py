@@ -14,8 +14,8 @@ from esb_plugins.file_kit.markers import Trigger
 from support.file_bus import file_bus, ten_polls
 from support.waiting import until
 
+from esb.engine.bus import Bus
 from esb.errors import OptionError
-from esb.runtime.bus import Bus
 
 CONFIG = """
 esb = 1

@@ -16,10 +16,10 @@ from support.http_peer import Close, Peer, answer, peer
 from support.ports import free_port
 from support.waiting import until
 
-from esb.auth import new_key
+from esb.auth.auths import new_key
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
 from esb.plugin.registry import Registry, load_plugins
-from esb.runtime.bus import Bus, open_bus
 
 CONFIG = """
 esb = 1

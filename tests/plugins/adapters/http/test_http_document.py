@@ -17,11 +17,11 @@ import pytest
 from support.ports import free_port
 from support.waiting import until
 
-from esb.auth import new_key
+from esb.auth.auths import new_key
 from esb.config.loader import load
+from esb.engine.bus import Bus, open_bus
+from esb.engine.reload import switch_config
 from esb.plugin.registry import Registry, load_plugins
-from esb.runtime.bus import Bus, open_bus
-from esb.runtime.reload import switch_config
 
 CONFIG = """
 esb = 1

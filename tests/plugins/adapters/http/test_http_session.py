@@ -23,9 +23,9 @@ from support.plugin_context import FakeServices, make_context, options_of
 from support.waiting import until
 
 from esb import Delivery, Unauthorized
-from esb.auth import open_auth
+from esb.auth.auths import open_auth
 from esb.config.model import AuthSpec
-from esb.delivery.sent_record import SentRecorder
+from esb.engine.delivery.sent_record import SentRecorder
 
 PASSWORD = "pässword-of-esb"
 

@@ -30,8 +30,8 @@ from esb import (
     StoreError,
     Unauthorized,
 )
+from esb.engine.store.records import SenderStatus
 from esb.plugin.remote_steps import Answer
-from esb.store.records import SenderStatus
 
 
 class BusProcess:

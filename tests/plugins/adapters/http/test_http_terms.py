@@ -25,13 +25,13 @@ from support.waiting import until
 from esb import Reply
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.period_report import report_period
 from esb.admin.store_access import writable_access
-from esb.auth import new_key
-from esb.cli.report_history import list_callers
+from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.lint.review_days import check_source_sunsets
-from esb.store.quality.caller_days import MAX_ROWS_A_DAY, read_calls
+from esb.features.caller_limits.caller_days import MAX_ROWS_A_DAY, read_calls
+from esb.features.report.endpoints import report_period
+from esb.features.report.report_history import list_callers
 from esb.testing.harness import Harness, open_harness, write_config
 
 CONFIG = """

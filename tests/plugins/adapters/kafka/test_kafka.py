@@ -37,7 +37,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import TIMEOUT_S, delay_fault, prolong_fault, until, until_called
 
 from esb import Busy, Context, Delivery, Incoming, Lag, OptionError, Rejected, Seek, Unauthorized, Unavailable
-from esb.runtime.bus import Bus
+from esb.engine.bus import Bus
 from esb.testing.harness import Double
 
 thread = asyncio.to_thread

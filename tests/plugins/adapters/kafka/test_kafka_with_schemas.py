@@ -11,8 +11,8 @@ from support.servers.kafka import Kafka
 from support.waiting import until
 
 from esb.config.loader import load
+from esb.engine.bus import open_bus
 from esb.plugin.registry import load_plugins
-from esb.runtime.bus import open_bus
 
 
 async def test_records_wait_for_the_registry_in_their_order_and_a_tombstone_stays_one(

@@ -14,7 +14,7 @@ from support.plugin_context import FakeServices, make_context, options_of
 from support.smtp_server import smtp_server
 
 from esb import Delivery, MaybeSent, OptionError, Rejected, Unauthorized, Unavailable
-from esb.routing.compiled_route import iter_templates
+from esb.engine.routing.compiled_route import iter_templates
 from esb.testing.harness import open_harness
 
 BASE = {"from": "esb@example.org", "to": "ann@example.org", "subject": "Order"}

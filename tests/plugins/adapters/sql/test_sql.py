@@ -39,10 +39,10 @@ from esb import (
     Unauthorized,
     Unavailable,
 )
+from esb.admin.store import source_resets
 from esb.cli import esb
-from esb.cluster.standalone import LocalLeases
+from esb.engine.standalone import LocalLeases
 from esb.plugin.extras import install_hint
-from esb.store.operator import source_resets
 from esb.testing.harness import Harness, open_harness
 
 POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.postgres)

@@ -13,8 +13,8 @@ from support.interchanges import control, functional_ack, group, problems, ship,
 from support.waiting import until
 
 from esb import Delivery
-from esb.admin.operation.acknowledgements import close_acknowledgements, list_acknowledgements
 from esb.config.loader import load
+from esb.features.counters.acknowledgements import close_acknowledgements, list_acknowledgements
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

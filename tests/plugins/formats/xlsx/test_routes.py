@@ -16,8 +16,8 @@ from support.workbooks import cells_of, loaded, read_rows, saved, workbook, xlsx
 
 from esb import BadPart
 from esb.config.loader import find_problems
+from esb.engine.routing import component_services
 from esb.plugin.registry import load_plugins
-from esb.routing import component_services
 from esb.testing.harness import open_harness
 
 HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'

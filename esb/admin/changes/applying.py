@@ -1,0 +1,380 @@
+"""Changes the running configuration: applies a plan, reloads the files, rolls back, promotes a canary, and keeps the
+history."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+
+from msgspec.structs import replace
+
+from esb.admin.changes.approvals import NotApproved, check_approved, set_approval_warning
+from esb.admin.changes.risky_reload import list_risks
+from esb.admin.changes.target_probe import probe_new_targets
+from esb.admin.changes.unapplied_files import log_start_changes
+from esb.admin.store import config_history
+from esb.admin.store.config_history import LOOKUP_CHANGE, Change, Plan, actual_plan, requested_plan
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.loader import load
+from esb.config.locations import (
+    ConfigSnapshot,
+    FilesNotice,
+    bus_data_folder,
+    decode_companion_files,
+    hash_files,
+    plugins_folder,
+    read_companion_files,
+    reject_files,
+    restore_config,
+    save_last_good,
+)
+from esb.config.model import Config
+from esb.config.tools.hot_reload_rules import find_restart_problems
+from esb.engine.bus import Bus
+from esb.engine.gc_tuning import building_config
+from esb.engine.reload import build_config, merge_moved_targets, switch_config
+from esb.errors import ConfigError, EsbError, Problem, describe
+from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.policy.verdict import require_rules
+from esb.features.workers.other_stores import import_drafts, import_history, import_holds
+from esb.plugin.registry import Registry, is_unchanged, load_plugins
+
+log = logging.getLogger("esb.config")
+
+ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back; change the file, then esb plan"
+ADMIN_STAYS = "the admin API keeps its address and key until the next start"
+
+FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted; mv {0} {1}"
+VERSION_PROMOTED = (
+    "the configuration on disk is not the running one: version {0} was promoted; change the file, then esb plan"
+)
+CANNOT_PROMOTE = "it cannot be promoted"
+PROMOTION_CHECK_S = 5.0
+"""Between two checks whether a canary can be promoted."""
+
+RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk")
+
+
+class PlanOutdated(EsbError):
+    """The running configuration or the files have changed since the plan was made."""
+
+    code = "S570"
+
+
+class NoCanary(EsbError):
+    """No trial runs that could be promoted or undone."""
+
+    code = "S580"
+
+
+class UnknownConfig(EsbError):
+    """There is no earlier configuration to return to."""
+
+    code = "S571"
+
+
+def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) -> tuple[Config, Registry]:
+    """Loads the configuration on disk, or a snapshot, with its plugins. Unchanged plugins are not loaded again."""
+    text = None if snapshot is None else snapshot.texts[running.file.name]
+    folder = plugins_folder(running.file, text)
+    if not is_unchanged(registry, folder):
+        registry = load_plugins(folder if folder is not None and folder.is_dir() else None)
+    if snapshot is None:
+        return load(running.file, registry), registry
+    return load(running.file, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry
+
+
+async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None) -> tuple[Config, Registry]:
+    """Loads the configuration in a thread and adapts it to this process. Raises ConfigError."""
+    async with bus.table_lock:  # files that were read before a table is applied would take it back
+        with building_config():
+            config, registry = await asyncio.to_thread(_load, bus.config, bus.registry, snapshot)
+    return bus.adapt_config(config), registry
+
+
+def set_files_notice(bus: Bus, text: str) -> None:
+    """Status shows this text until the files change."""
+    bus.files_notice = FilesNotice(hash_files(bus.config.file), text)
+
+
+@contextmanager
+def _noting_errors(bus: Bus) -> Iterator[None]:
+    """Shows in status that the configuration on disk has errors."""
+    try:
+        yield
+    except ConfigError as error:
+        set_files_notice(bus, f"the configuration on disk is invalid, the previous one continues: {error.problems[0]}")
+        raise
+
+
+async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[Config, Registry]:
+    """Loads the configuration on disk if the plan with this name was made for it; the beginning of the name is enough.
+    Raises PlanOutdated and ConfigError."""
+    config, registry = await load_config(bus)
+    if len(name) < 8 or not requested_plan(bus.config, config, moved).hash.startswith(name):
+        same = (
+            "the configuration on disk is already running"
+            if bus.config.hash == config.hash
+            else "make a new one: esb plan"
+        )
+        raise PlanOutdated(
+            f"this plan does not match the configuration on disk, the running one or the --move options; {same}"
+        )
+    return config, registry
+
+
+async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> Plan:
+    """The plan with this name, for a canary's promotion or for the configuration on disk. Raises PlanOutdated and
+    ConfigError."""
+    trial = bus.canary.trial
+    if trial is not None and not moved and len(name) >= 8 and trial.requested_plan.hash.startswith(name):
+        return trial.requested_plan
+    config, _ = await load_planned(bus, name, moved)
+    return requested_plan(bus.config, config, moved)
+
+
+async def apply(
+    bus: Bus, name: str, moved: Mapping[str, str], act: OperatorAction, *, dry: bool = False, probe: bool = False
+) -> Plan:
+    """Applies a plan. With `probe`, new and changed targets must respond first. With `dry`, only checks whether the
+    plan can be applied. Raises PlanOutdated, NotApproved, ConfigError and TargetsUnreachable."""
+    with _noting_errors(bus):
+        config, registry = await load_planned(bus, name, moved)
+        plan = actual_plan(bus.config, config, moved)  # before anything waits: another change may come between
+        await check_approved(bus, requested_plan(bus.config, config, moved), act)
+        if probe:
+            await probe_new_targets(bus, config, registry)
+        await _apply(bus, config, registry, plan, act, dry=dry)
+    return plan
+
+
+async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = False) -> Plan:
+    """Applies the configuration on disk without a plan, if it has changed. After a ConfigError the old one stays."""
+    files = await asyncio.to_thread(hash_files, bus.config.file)
+    with _noting_errors(bus):
+        config, registry = await load_config(bus)
+        plan = actual_plan(bus.config, config)
+        if config.hash == bus.config.hash:
+            return plan
+        # All workers must keep the decision of their dry run, whatever messages have arrived since.
+        is_decided = bus.config.bus.reload != "watch" or (not dry and bus.tested_reload == plan.hash)
+        risks = [] if is_decided else await list_risks(bus, config, registry)
+        if config.hash == bus.config.hash:  # a person has applied it meanwhile
+            return plan
+        bus.tested_reload = plan.hash if dry and not risks else ""
+        if not risks:
+            await _apply(bus, config, registry, plan, act, dry=dry)
+            return plan
+    problem = Problem("S573", f"the change on disk is held back: {'; '.join(risks)}", "if it is right: esb apply")
+    await asyncio.to_thread(_hold_back, bus, files, str(problem))
+    raise ConfigError(problem)
+
+
+def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
+    """Shows the reason in status, and keeps a start from applying the files, unless they have changed again."""
+    config, data = bus.config, bus.config.data_folder.absolute()
+    bus.files_notice = FilesNotice(files_hash, reason)
+    for folder in {data, bus_data_folder(data)} if hash_files(config.file) == files_hash else ():
+        reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
+
+
+async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
+    """Applies the configuration on disk if only these files have changed, whose rows come from a database. Returns
+    False when there are other changes, which need a plan. Raises ConfigError and StoreError."""
+    config, registry = await load_config(bus)
+    if config.hash == bus.config.hash:
+        return True
+    plan = Plan(bus.config.hash, config.hash)  # before anything waits: another change may come between
+    definition = await bus.store.definition(bus.config.hash)
+    before = {} if definition is None else decode_companion_files(definition)
+    now = await asyncio.to_thread(read_companion_files, config)
+    others = {name for name in (*before, *now) if before.get(name) != now.get(name)} - set(files)
+    if others or registry is not bus.registry or config.file_texts != bus.config.file_texts:
+        return False
+    await _apply(
+        bus,
+        config,
+        registry,
+        plan,
+        OperatorAction(what=LOOKUP_CHANGE, actor="bus", why=why),
+    )
+    return True
+
+
+async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
+    """The hash and the stored form of the configuration that a rollback to `name` goes to. Raises UnknownConfig."""
+    made = await bus.store.query(config_history.history, 10_000)
+    wanted = config_history.find_config(made, name) if name else _previous_config(made, bus.config.hash)
+    definition = None if wanted is None else await bus.store.definition(wanted)
+    if wanted is None or definition is None:
+        which = f"no configuration {name} has run here" if name else "no previous configuration is known"
+        raise UnknownConfig(f"{which}; esb rollback HASH applies any configuration from esb history")
+    return wanted, definition
+
+
+async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = False) -> Plan:
+    """Returns to the configuration before the running one, or to the one whose hash begins with `name`. The files on
+    disk stay as they are; the next start ignores them unless they have changed. Raises UnknownConfig and
+    ConfigError."""
+    wanted, definition = await find_earlier(bus, name)
+    # Its messages may be planned from files of their own at the same time.
+    folder = bus.config.data_folder / "tables" / f"{wanted}-again"
+    config, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder))
+    earlier, config = config.bus, _for_rollback(bus.config, config)
+    plan = actual_plan(bus.config, config)
+    notice = await _compare_with_disk(bus, config)
+    await _apply(bus, config, registry, plan, act, notice=notice, dry=dry)
+    if config.bus != earlier and not dry:
+        set_files_notice(bus, "; ".join(filter(None, (ADMIN_STAYS, notice))))
+    if config.bus.canary is not None and not dry:
+        await canary.discard(bus, plan.before, act)
+    return plan
+
+
+def with_open_admin(running: Config, earlier: Config) -> Config:
+    """The earlier configuration with the admin address that is open now."""
+    address = {name: getattr(running.bus, name) for name in ("admin", "admin_key", "admin_tls", "admin_hosts")}
+    return replace(earlier, bus=replace(earlier.bus, **address))
+
+
+def _for_rollback(running: Config, earlier: Config) -> Config:
+    """The earlier configuration with the admin address that is open now. Raises ConfigError when other settings need a
+    restart."""
+    config = with_open_admin(running, earlier)
+    if problems := find_restart_problems(running, config, {}):
+        hint = f"put its earlier value back into the file, restart the bus, then esb rollback {earlier.hash[:12]}"
+        raise ConfigError([replace(problem, hint=hint) for problem in problems])
+    return config
+
+
+async def _compare_with_disk(bus: Bus, config: Config) -> str:
+    """The notice for a configuration that differs from the files on disk, "" when it does not."""
+    try:
+        found, _ = await load_config(bus)
+    except ConfigError:
+        return ROLLED_BACK
+    return "" if found.hash == config.hash else ROLLED_BACK
+
+
+def _previous_config(made: Sequence[Change], running: str) -> str | None:
+    """The configuration that ran before this one was applied. Rollbacks are skipped, so that two rollbacks in a row go
+    back two versions. A change of lookup rows alone is no version of its own."""
+    for item in made:
+        if item.what != "rollback" and item.plan.after == running:
+            if item.what != LOOKUP_CHANGE:
+                return item.plan.before or None
+            running = item.plan.before
+    return None
+
+
+async def _apply(
+    bus: Bus, config: Config, registry: Registry, plan: Plan, act: OperatorAction, *, notice: str = "",
+    dry: bool = False,
+    trial: CanaryTrial | None = None,
+) -> None:  # fmt: skip
+    """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
+    not come from the files on disk; such a one starts no canary. `trial` is the canary that it comes from."""
+    if act.what not in ("rollback", LOOKUP_CHANGE):  # an ended waiver must not hold up a way back, or new rows
+        await asyncio.to_thread(require_rules, config, bus.clock.now())
+    if dry:
+        await build_config(bus, config, registry, plan.moved, with_canary=not notice)
+        return
+
+    async def sealed() -> None:
+        """From here on a killed bus starts again with this configuration."""
+        if bus.config.hash != plan.before:
+            raise PlanOutdated("another configuration was applied in the meantime; make a new plan: esb plan")
+        if trial is not None and running_trial(bus) is not trial:
+            raise NoCanary("another configuration is on trial now: esb canary status")
+        await asyncio.to_thread(save_last_good, config)
+        await asyncio.to_thread(reject_files, config, notice)
+        await save_change(bus, plan, act, merge_moved_targets(bus.outbound.moved_targets, plan.moved, config))
+
+    await switch_config(bus, config, registry, plan.moved, with_canary=not notice, commit=sealed)
+    set_files_notice(bus, notice)
+    if act.what != LOOKUP_CHANGE:
+        set_approval_warning(bus, plan, act)
+
+
+def running_trial(bus: Bus) -> CanaryTrial:
+    """The trial that runs. Raises NoCanary."""
+    trial = bus.canary.trial
+    if trial is None or trial.state != "tried":
+        was = "" if trial is None else f": the last one was undone ({trial.why})"
+        raise NoCanary(f"no configuration is on trial{was}")
+    return trial
+
+
+async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
+    """Runs the tried configuration as it was tried, whatever its file says now. Raises NoCanary when no message was
+    compared yet, and NotApproved when signatures are missing."""
+    trial = running_trial(bus)
+    if trial.promoted_by is None and not trial.evidence.total.compared:
+        raise NoCanary(
+            "no message was compared yet, so there are no trial results; esb apply applies a "
+            "configuration without a trial"
+        )
+    plan = trial.plan
+    await check_approved(bus, trial.requested_plan, act)
+    remarked = VERSION_PROMOTED if trial.spec.is_config_hash else FILE_PROMOTED
+    notice = remarked.format(trial.spec.candidate, bus.config.file.name)
+    await _apply(bus, trial.config, bus.registry, plan, act, notice=notice, trial=trial, dry=dry)
+    if not dry:
+        trial.group.promote(act)
+    return plan
+
+
+async def promote_proven(bus: Bus, *, dry: bool = False) -> Plan:
+    """Promotes the canary when another member has done so, or when the configuration lets the bus decide and the trial
+    was long enough with enough messages. Raises NoCanary otherwise."""
+    trial = running_trial(bus)
+    if trial.promoted_by is None and (trial.spec.promote != "auto" or not trial.is_proven):
+        raise NoCanary("the configuration on trial must not be promoted by itself now")
+    why = f"on trial for {trial.spec.duration}, and no limit was exceeded"
+    return await promote(bus, trial.promoted_by or OperatorAction(what="promote", actor="bus", why=why), dry=dry)
+
+
+async def promote_automatically(bus: Bus) -> None:
+    """Promotes a canary as soon as it may be. Runs until cancelled."""
+    while True:
+        await bus.clock.sleep(PROMOTION_CHECK_S)
+        trial = bus.canary.trial
+        try:
+            await promote_proven(bus)
+        except (NoCanary, NotApproved):
+            continue
+        except (EsbError, OSError) as error:
+            if trial is None or bus.canary.trial is not trial:
+                continue  # another configuration was applied meanwhile
+            await trial.undo(
+                OperatorAction(what="canary undo", actor="bus", why=f"{CANNOT_PROMOTE}: {describe(error)}")
+            )
+
+
+async def save_change(bus: Bus, plan: Plan, act: OperatorAction, moved: Mapping[str, str]) -> None:
+    """Writes a change to the history."""
+    await bus.store.write(partial(config_history.save_change, plan=plan, act=act, moved=moved))
+
+
+async def begin(bus: Bus) -> None:
+    """Records a start with a changed configuration in the history. Deliveries of removed targets still go where the
+    last plan moved them."""
+    await import_holds(bus)
+    await import_history(bus)
+    await import_drafts(bus)
+    made = await bus.store.query(config_history.history, 10_000)
+    last = made[0].plan if made else Plan("", "")
+    if made and last.after == bus.config.hash:
+        whole = next((item for item in made if item.what not in (LOOKUP_CHANGE, config_history.TABLE_CHANGE)), made[0])
+        set_approval_warning(bus, whole.plan, OperatorAction(what=whole.what, actor=whole.actor, why=whole.why))
+    else:
+        await save_change(
+            bus,
+            Plan(last.after, bus.config.hash),
+            OperatorAction(what="start", actor="bus", why=await log_start_changes(bus, last.after)),
+            bus.outbound.moved_targets,
+        )

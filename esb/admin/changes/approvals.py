@@ -1,0 +1,71 @@
+"""Signatures for configuration changes: with `[bus] approve`, a plan needs the approval of several API keys before it
+can be applied."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from functools import partial
+
+from esb.admin.store import config_history
+from esb.admin.store.config_history import Plan
+from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.bus import Bus
+from esb.errors import EsbError
+
+log = logging.getLogger("esb.config")
+
+BREAK_GLASS = "break-glass"
+"""The action of an operator who applies a plan without its signatures."""
+
+
+class NotApproved(EsbError):
+    """Signatures are missing, or the running configuration needs none."""
+
+    code = "S572"
+
+
+async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:
+    """Saves the signature of an API key, and returns all signers of the plan. Raises Unauthorized for an unknown key,
+    and NotApproved when the running configuration needs no signatures."""
+    keys = bus.services.auths.get(bus.config.bus.approvers)
+    if keys is None:
+        raise NotApproved("the running configuration requires no signatures: [bus] approve")
+    signer = keys.caller({"x-api-key": key})
+    await bus.store.write(
+        partial(config_history.save_plan, plan=plan, act=OperatorAction(what="approve", actor=signer, why=why))
+    )
+    if bus.canary.trial is not None and bus.canary.trial.requested_plan == plan:
+        bus.canary.trial.is_signed = await is_signed(bus, plan, bus.config.bus.approve)
+    return await _signatures(bus, plan)
+
+
+async def is_signed(bus: Bus, plan: Plan, needed: int) -> bool:
+    """Whether a plan has the needed number of signatures."""
+    return not needed or len(await _signatures(bus, plan)) >= needed
+
+
+async def _signatures(bus: Bus, plan: Plan) -> Collection[str]:
+    found = await bus.store.query(config_history.read_signers, plan.before, plan.after)
+    return sorted(found.get(plan.hash, ()))
+
+
+async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
+    """Raises NotApproved unless the plan has its signatures. An operator may apply it without them (`break-glass`),
+    which raises an alarm."""
+    needed, signed = bus.config.bus.approve, await _signatures(bus, plan)
+    if len(signed) >= needed or act.what == BREAK_GLASS:
+        return
+    by = f" (by {', '.join(signed)})" if signed else ""
+    raise NotApproved(f"the plan has {len(signed)} of {needed} signatures{by}: esb approve {plan.hash[:12]}")
+
+
+def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:
+    """Shows a problem in status and metrics for as long as a configuration runs that was applied without its
+    signatures."""
+    bus.approval_warning = ""
+    if act.what == BREAK_GLASS:
+        bus.approval_warning = (
+            f"configuration {plan.after[:12]} was applied without the required signatures by {act.actor}: {act.why}"
+        )
+        log.critical("%s", bus.approval_warning)

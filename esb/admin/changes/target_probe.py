@@ -1,0 +1,68 @@
+"""Checks that targets respond and accept the login, without sending a message."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from esb.config.model import Config, TargetSpec
+from esb.config.tools.hot_reload_rules import targets_to_open
+from esb.engine.bus import Bus
+from esb.engine.delivery.outage import NOT_CONNECTED
+from esb.engine.routing.component_services import BusServices
+from esb.errors import EsbError, describe
+from esb.plugin.registry import Registry
+
+PROBE_TIMEOUT_S: Final = 15.0
+"""The longest time for the response of a target."""
+
+
+class TargetsUnreachable(EsbError):
+    """Targets of a new configuration do not respond, or refuse the login."""
+
+    code = "S586"
+
+
+async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:
+    """Whether the target responds, and its response. None when targets of this kind cannot be probed."""
+    probe = spec.component.probe
+    if probe is None:
+        return None, f"not tested: a target of the kind {spec.component.name} has no probe"
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            return True, await probe(spec.options, services.context(spec, f"target.{spec.name}"))
+    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+        return False, _describe_failure(error)
+
+
+async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: str) -> tuple[bool | None, str]:
+    """Probes a target for an operator. `last_error` is code and text of a delivery that waits for a retry. It decides
+    where the response proves no more than a connection."""
+    ping = spec.component.ping
+    if ping is None or spec.component.probe is None:
+        return await probe_target(spec, services)
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            is_proof, detail = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
+    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+        return False, _describe_failure(error)
+    if not last_error or last_error.startswith(NOT_CONNECTED):
+        return True, detail
+    return is_proof, f"{detail}; a waiting delivery failed with {last_error}; esb now {spec.name} retries it"
+
+
+def _describe_failure(error: BaseException) -> str:
+    return f"no response within {PROBE_TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else describe(error)
+
+
+async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> None:
+    """Probes every target that is new or changed in a configuration. Raises TargetsUnreachable and ConfigError."""
+    services = bus.services.for_config(config, registry)
+    services.open_auths()
+    fresh = [spec for spec in targets_to_open(bus.config, config) if spec.off is None]
+    answers = await asyncio.gather(*(probe_target(spec, services) for spec in fresh))
+    silent = [f"{spec.name} ({detail})" for spec, (good, detail) in zip(fresh, answers, strict=True) if good is False]
+    if silent:
+        raise TargetsUnreachable(
+            f"not applied, the previous configuration continues; targets that cannot be reached: {', '.join(silent)}"
+        )

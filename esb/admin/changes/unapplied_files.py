@@ -1,0 +1,124 @@
+"""Files that differ from a configuration that has run: for the status, and for the log of a start."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from time import time
+from typing import Final
+
+import msgspec
+
+from esb.config.locations import (
+    StoredConfig,
+    bus_data_folder,
+    differs_from_disk,
+    plugins_folder,
+    read_companion_files,
+    read_disk_texts,
+)
+from esb.config.model import Config
+from esb.config.sections.config_files import QUERY_RESULT_SUFFIX, compute_hashes
+from esb.config.stored_tables import read_stored_tables
+from esb.engine.bus import Bus
+from esb.errors import ConfigError, counted
+from esb.plugin.registry import is_unchanged
+
+log = logging.getLogger("esb.config")
+
+MAX_NAMED_FILES: Final = 5
+WATCH_DELAY_S: Final = 15.0
+"""With `reload = "watch"` a younger change is about to be applied."""
+
+
+async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
+    """Names the files on disk that have changed and are not applied; "" when there are none."""
+    config = bus.config
+    if not await asyncio.to_thread(differs_from_disk, config, bus.registry):
+        return ""
+    definition = await bus.store.definition(config.hash)
+    return "" if definition is None else await asyncio.to_thread(_describe_disk, bus, config, definition, delay_s)
+
+
+def _describe_disk(bus: Bus, config: Config, definition: bytes, delay_s: float) -> str:
+    try:
+        stored = read_stored_tables(config.folder, bus_data_folder(config.data_folder))
+        beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
+        on_disk = StoredConfig(read_disk_texts(config.file), beside)
+        names = _list_changed(_decode_files(definition), _join_files(on_disk))
+        if not names and (others := _name_other_files(config)):
+            stable = compute_hashes(config.file, config.folder, on_disk.texts, bus.registry, stored)[1]
+            names = [] if stable == config.stable_hash else [others]
+    except (OSError, ConfigError) as error:
+        return f"the files on disk cannot be read: {error}"
+    if config.bus.plugins and not is_unchanged(bus.registry, plugins_folder(config.file)):
+        names.append(f"{config.bus.plugins}/")
+    age_s = min(_read_ages(config.folder, names), default=None)
+    if not names or (config.bus.reload == "watch" and age_s is not None and abs(age_s) < delay_s):
+        return ""
+    more = f" and {counted(len(names) - MAX_NAMED_FILES, 'more file')}" if names[MAX_NAMED_FILES:] else ""
+    when = "" if age_s is None else f" {_format_age(age_s)}"
+    return f"{', '.join(names[:MAX_NAMED_FILES])}{more} changed{when} and {'are' if names[1:] else 'is'} not applied"
+
+
+def _name_other_files(config: Config) -> str:
+    """The store has no copy of the files beside an included file in another folder: only the hash shows a change."""
+    included = {Path(name).parent: name for name in config.file_texts if Path(name).name != name}
+    return f"a file beside {' or '.join(included.values())}" if included else ""
+
+
+def _read_ages(folder: Path, names: list[str]) -> Iterator[float]:
+    for name in names:
+        with suppress(OSError):
+            if (folder / name).is_file():
+                yield time() - (folder / name).stat().st_mtime
+
+
+def _format_age(seconds: float) -> str:
+    units = (("d", 86400), ("h", 3600), ("min", 60))
+    return next((f"{seconds // size:.0f} {unit} ago" for unit, size in units if seconds >= size), "just now")
+
+
+def _decode_files(definition: bytes) -> dict[str, bytes]:
+    return _join_files(msgspec.msgpack.decode(definition, type=StoredConfig))
+
+
+def _join_files(config: StoredConfig) -> dict[str, bytes]:
+    return {name: text.encode() for name, text in config.texts.items()} | config.beside
+
+
+def _list_changed(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[str]:
+    """Rows from a database are left out: they change without an edit."""
+    names = (name for name in sorted({*before, *after}) if not name.endswith(QUERY_RESULT_SUFFIX))
+    return [name for name in names if before.get(name) != after.get(name)]
+
+
+async def log_start_changes(bus: Bus, last: str) -> str:
+    """Logs how the files differ from those of the configuration with the hash `last`, and returns that text. It has
+    line numbers but no content, which may be hidden."""
+    old, new = await bus.store.definition(last), await bus.store.definition(bus.config.hash)
+    if old is None or new is None:
+        return ""
+    before, after = _decode_files(old), _decode_files(new)
+    text = "; ".join(f"{name} {_compare(before.get(name), after.get(name))}" for name in _list_changed(before, after))
+    if before == after:
+        others = _name_other_files(bus.config)
+        text = f"a plugin or {others} has changed" if others else "the plugins have changed"
+    if text:
+        log.warning("this start applies changes to configuration %s: %s", last[:12], text)
+    return text
+
+
+def _compare(before: bytes | None, after: bytes | None) -> str:
+    if before is None or after is None:
+        return "is new" if before is None else "is removed"
+    old, new = before.splitlines(), after.splitlines()
+    if b"\0" in after or old == new:
+        return "has changed"
+    first = next((n for n, (a, b) in enumerate(zip(old, new, strict=False)) if a != b), min(len(old), len(new)))
+    added, removed = (Counter(new) - Counter(old)).total(), (Counter(old) - Counter(new)).total()
+    return f"differs from line {first + 1} ({counted(added, 'line')} new, {removed} removed)"

@@ -1,0 +1,257 @@
+"""Explains how the configuration routes a message. It runs the planning code of production with a listener."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
+from typing import Any
+
+from msgspec import Struct, field
+
+from esb.admin.dry_run.explain_lines import ExplainLine, ExplainWriter
+from esb.admin.dry_run.field_findings import FieldFindings, builds_body
+from esb.admin.dry_run.replan import Replanner, ReplanResult
+from esb.config.contracts.waivers import Waiver
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
+from esb.engine.routing.previews import previewing
+from esb.engine.routing.route_reads import CASES, PointKey
+from esb.engine.routing.step_runner import PlanListener
+from esb.engine.store.records import NewDelivery, OpenMessage
+from esb.errors import Closing, counted
+from esb.message.config_format import describe_difference
+from esb.message.ids import new_uid
+from esb.message.masking import Mask
+from esb.message.message import Message, MessageScope
+from esb.message.topic_names import TOPIC_PREFIX
+
+MAX_PARTS = 10_000
+"""Parts of one message that are planned, so that a running bus is not kept busy."""
+
+_is_explaining: ContextVar[bool] = ContextVar("is_explaining", default=False)
+# A `log` step must not log a message that was never received.
+logging.getLogger("esb.steps").addFilter(lambda record: not _is_explaining.get())
+
+
+class Explanation(Struct, frozen=True):
+    """The explanation of one message: `lines`, the final `state` with its `reason`, and the idempotency `key`."""
+
+    lines: tuple[ExplainLine, ...]
+    state: str
+    reason: str
+    key: str | None
+    retries: tuple[tuple[str, str], ...] = ()
+    code: str = ""
+    """The code of the first error; "" when there is none."""
+    config_hash: str = field(default="", name="table")
+    """The hash of the configuration."""
+    bare: bool = False
+    """The body was pruned, and only the stored decisions are shown."""
+    duplicate: str = "answer"
+    """The handling of a repeat of the key."""
+
+
+def example_message(route: str, body: bytes, headers: dict[str, str], now: float, name: str = "") -> OpenMessage:
+    """A message that was never received, as if a source had accepted it. `name` is the name of its file."""
+    return OpenMessage(
+        row=0, uid=new_uid(now), made="source", route=route, caller="", accepted_at=now, stage="", headers=headers,
+        source={"name": name, "path": {}, "query": {}}, config_hash="", body=body, body_file=None, media="",
+        size=len(body),
+    )  # fmt: skip
+
+
+async def explain(
+    replanner: Replanner,
+    row: OpenMessage,
+    *,
+    clear: bool = False,
+    hide: Iterable[str] = (),
+    outputs: PlanListener | None = None,
+) -> Explanation:
+    """Plans a message and explains each decision; `clear` shows hidden values too, and `hide` names more hidden
+    fields. `outputs` also gets the steps and deliveries that are explained. Nothing is stored, sent or logged.
+
+    Raises KeyError for an unknown route, and Closing for a route that this machine cannot run, and for a copy or an
+    event, which were not routed themselves."""
+    if row.made == "tap":
+        raise Closing("it is a copy made by a tap: explain the original message")
+    if row.made == "event":
+        raise Closing("it is an event of another message: explain that message (esb trace shows its ID)")
+    if row.route in replanner.config.stopped_routes:
+        raise Closing(f"route {row.route} is stopped: {replanner.config.stopped_routes[row.route]}")
+    return await asyncio.to_thread(_explain, replanner, row, clear, hide, outputs or PlanListener())
+
+
+def _explain(
+    replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener
+) -> Explanation:
+    _is_explaining.set(True)  # the thread has a copy of the context
+    config, route = replanner.config, replanner.planners[row.route].route
+    mask = Mask() if clear else build_mask(config, [*hide, *hidden_fields(route)])
+    mask = mask if clear else mask.with_values_of(row.body, row.headers, source=row.source)
+    writer = ExplainWriter(config, mask)
+    outcomes = PartOutcomes()
+    listener = FirstPartListener(writer, outputs, FieldFindings(route))
+    with previewing():
+        result = replanner.plan(row, listener, outcomes.add)
+    listener.add_findings()
+    for handed in result.inner:
+        writer.lines.append(_made_line(result, handed))
+    writer.lines += outcomes.lines()
+    writer.lines += [
+        ExplainLine("format", "another result with esb = 2", mask.text(describe_difference(*shown)))
+        for shown in result.differences
+    ]
+    parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'part')}"
+    parts_made = "" if not outcomes.count else f"{parts} made: " if result.reason else parts
+    targets = outcomes.targets.union(*(_targets(item) for item in result.with_inner()))
+    return Explanation(
+        tuple(writer.lines),
+        result.state,
+        parts_made + writer.value("", result.reason),
+        None if result.key is None else writer.value(route.spec.once or "", result.key),
+        tuple((name, retry_policy_text(config, row.route, name)) for name in sorted(targets)),
+        result.code,
+        config.hash,
+        duplicate=route.spec.duplicate,
+    )
+
+
+def _made_line(result: ReplanResult, inner: ReplanResult) -> ExplainLine:
+    """A line for a message that was made of this one: a copy, an event, a message for another route, or the aggregated
+    message."""
+    if inner.tapped:
+        return ExplainLine("tap", "a copy", outcome_text(inner), True)
+    if inner.route.startswith(TOPIC_PREFIX):
+        return ExplainLine("topic", inner.route.removeprefix(TOPIC_PREFIX), inner.reason, True)
+    if inner.route != result.route:
+        return ExplainLine("route", inner.route, outcome_text(inner), True)
+    alone = "if no other comes, " if result.state == "gathered" else ""
+    return ExplainLine("step", "gathered", f"{alone}{outcome_text(inner)}", True)
+
+
+class PartOutcomes:
+    """Counts the parts of a split message by their outcome, and remembers the first part of each."""
+
+    def __init__(self) -> None:
+        self.targets: set[str] = set()
+        self.count = 0
+        self._outcomes: Counter[str] = Counter()
+        self._first: dict[str, int] = {}
+
+    def add(self, part: ReplanResult) -> bool:
+        """Counts one part. Returns whether more parts should be planned."""
+        self.count += 1
+        fate = outcome_text(part)
+        self._outcomes[fate] += 1
+        self._first.setdefault(fate, self.count)
+        self.targets.update(*(_targets(item) for item in part.with_inner()))
+        return self.count < MAX_PARTS
+
+    def lines(self) -> Iterator[ExplainLine]:
+        for fate, n in self._outcomes.items():
+            yield ExplainLine("parts", f"{n} part{'s' if n > 1 else ''}, the first is {self._first[fate]}", fate, True)
+
+
+def _targets(result: ReplanResult) -> set[str]:
+    return {delivery.target for delivery in result.deliveries}
+
+
+def outcome_text(result: ReplanResult) -> str:
+    """A message's cases and destinations, or its final state with the reason."""
+    cases = result.decision.cases
+    case = f"case {', '.join(cases)}: " if cases else ""
+    to = sorted(_targets(result) | {_destination(item.route) for item in result.inner if not item.tapped})
+    if to and result.state in ("open", "done"):
+        return f"{case}to {', '.join(to)}"
+    return f"{case}{result.state}{': ' + result.reason if result.reason else ''}"
+
+
+def _destination(route: str) -> str:
+    """The name of the route or topic that a message is handed to."""
+    return route.replace(":", " ") if route.startswith(TOPIC_PREFIX) else f"route {route}"
+
+
+class FirstPartListener(PlanListener):
+    """Passes on the events of the whole message and of its first part only. The findings about fields are made of all
+    parts, since an optional field may be in any of them."""
+
+    def __init__(self, writer: ExplainWriter, outputs: PlanListener, findings: FieldFindings) -> None:
+        self._findings = findings
+        self._line_counts: dict[PointKey, int] = {}
+        self._writer = writer
+        self._outputs = outputs
+        self._index = 0
+
+    def add_findings(self) -> None:
+        """Puts the findings of each point behind its first lines."""
+        found = [(count, list(self._findings.take(key))) for key, count in self._line_counts.items()]
+        for count, findings in reversed(found):
+            self._writer.insert(count, findings)
+
+    def _reach(self, key: PointKey, message: Message, *, builds: bool = False) -> None:
+        self._reach_with(key, message.body if message.tree is None else message.tree, message.format, builds=builds)
+
+    def _reach_with(self, key: PointKey, tree: Any, format: str, *, builds: bool = False) -> None:
+        self._findings.add(key, tree, format, builds=builds)
+        self._line_counts.setdefault(key, len(self._writer.lines))
+
+    def _is_first(self, part: Mapping[str, Any] | None) -> bool:
+        if part is None:
+            return True
+        self._index = self._index or part["index"]
+        return bool(part["index"] == self._index)
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        if self._is_first(before.part):
+            self._writer.on_step(step, before, after)
+            self._outputs.on_step(step, before, after)
+        if step.condition is not None:
+            self._reach(id(step.condition), before)
+        if after is not None:
+            self._reach(id(step), before, builds=isinstance(after, Sequence) and builds_body(step))
+
+    def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
+        self._writer.on_waived(step, waivers)
+
+    def on_stopped(self, step: CompiledStep, message: Message) -> None:
+        if self._is_first(message.part):
+            self._writer.on_stopped(step, message)
+        self._reach(id(step), message)
+
+    def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        if self._is_first(scope["part"]):
+            self._writer.on_cases(route, scope, taken)
+        self._reach_with(CASES, scope["body"], scope.format)
+
+    def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
+        if self._is_first(scope["part"]):
+            self._writer.on_case_failed(route, scope, failed)
+
+    def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
+        if self._is_first(scope["part"]):
+            self._writer.on_choice(choice, scope, names)
+        self._reach_with(id(choice), scope["body"], scope.format)
+
+    def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
+        if self._is_first(message.part):
+            self._writer.on_delivery(message, delivery)
+            self._outputs.on_delivery(message, delivery)
+        self._reach(delivery.target, message)
+
+
+def retry_policy_text(config: Config, route: str, target: str) -> str:
+    """The retry policy in words: the route's own, else the target's."""
+    policy = config.retry[config.routes[route].retry or config.targets[target].retry].transient
+    end = (
+        f"{policy.max_age}"
+        if policy.attempts == "forever"
+        else f"{counted(policy.attempts, 'attempt')} or {policy.max_age}"
+    )
+    return (
+        f"retry after {policy.first}, each further delay times {policy.factor:g} up to {policy.cap}; ends after {end}"
+    )

@@ -1,0 +1,204 @@
+"""Writes the lines of `esb explain`: one for each planning event, with secret values masked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from msgspec import Struct, to_builtins
+
+from esb.admin.dry_run.field_findings import join_paths, leaf_paths
+from esb.config.contracts.waivers import Waiver
+from esb.config.lint.contract_shape import Shape, read_shape
+from esb.config.model import Config
+from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
+from esb.engine.routing.masked_text import with_message
+from esb.engine.routing.step_runner import PlanListener
+from esb.engine.store.records import NewDelivery
+from esb.errors import EsbError, MessageError, describe
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, planned_values
+from esb.message.masking import Mask
+from esb.message.message import Message, MessageScope
+from esb.plugin.members import CodecMembers
+from esb.plugin.option_types import Duration
+
+Path = tuple[str, ...]
+
+
+class ExplainLine(Struct, frozen=True):
+    """One line of the explanation.
+
+    `kind`: step, finding, map, case, leaf, to, delivery, topic, route, tap, parts or format. A leaf is a part of a
+    condition: `decided` means that it determined the value of its case, `marked` that it is the first one that made the
+    case not true, and `sides` are the compared expressions with their values. A `marked` case failed and ended the
+    message."""
+
+    kind: str
+    name: str
+    text: str
+    taken: bool = False
+    marked: bool = False
+    decided: bool = False
+    sides: tuple[tuple[str, str], ...] = ()
+
+
+class ExplainWriter(PlanListener):
+    """A listener that writes one or more lines for each event."""
+
+    def __init__(self, config: Config, mask: Mask) -> None:
+        self.lines: list[ExplainLine] = []
+        self._config = config
+        self._mask = mask
+        self._after_map = False
+
+    def _learn(self, *messages: Message) -> None:
+        """Takes over hidden values that only a read or a lookup brings to light."""
+        if self._mask.has_fields:
+            self._mask = with_message(self._mask, *messages)
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        self._learn(*(after[:1] if isinstance(after, Sequence) else [before]))
+        if self._after_map and (step.kind == "check" or step.effect.body == "written"):
+            self._add_unset_fields(step, before)
+        if after is None:
+            text = "skipped: its if is false"
+        elif isinstance(after, BaseException):
+            text = f"{_error_name(after)} {self._mask.text(describe(after))}"
+        elif step.kind == "check":
+            text = f"valid for {step.step.contract.name}"
+        else:
+            explain = step.members.explain_result
+            done = "done" if len(after) == 1 else f"{len(after)} messages"
+            text = done if explain is None else self._mask.values(explain(before))
+        self.lines.append(ExplainLine("step", step.name, text, not isinstance(after, BaseException)))
+        if isinstance(after, MessageError) and len(after.errors) > 1:
+            found = [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
+            self.lines += found
+        if isinstance(after, Sequence) and (step.effect.map is not None or step.members.fields_read is not None):
+            self._after_map = True
+
+    def insert(self, index: int, findings: Iterable[tuple[str, str]]) -> None:
+        """Inserts findings about fields in front of the line with this index."""
+        self.lines[index:index] = [ExplainLine("map", name, self._mask.values(text)) for name, text in findings]
+
+    def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
+        self.lines.append(ExplainLine("step", step.name, "; ".join(map(str, waivers)), True))
+
+    def on_stopped(self, step: CompiledStep, message: Message) -> None:
+        if step.kind != "fold":
+            return
+        try:
+            text, is_ok = self._mask.text(step.step.explain(message)), True
+        except Exception as error:
+            text, is_ok = f"{_error_name(error)} {self._mask.text(describe(error))}", False
+        self.lines.append(ExplainLine("step", step.name, text, is_ok))
+
+    def _add_unset_fields(self, step: CompiledStep, message: Message) -> None:
+        """Adds a line with the fields that a contract or a format's columns declare and the map before did not set."""
+        self._after_map = False
+        present = set(leaf_paths(message.body))
+        unset = [
+            path
+            for path in _expected_fields(step, message.body)
+            if not any(_is_prefix(path, other) for other in present)
+        ]
+        if unset:
+            self.lines.append(ExplainLine("map", "never set", join_paths(unset)))
+
+    def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        for index in range(len(route.cases)):
+            self._add_case(route, scope, index, taken=index in taken)
+
+    def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
+        for index in range(failed + 1):
+            self._add_case(route, scope, index, failed=index == failed)
+
+    def _add_case(
+        self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False
+    ) -> None:
+        """Adds the lines of a case and of the parts of its condition."""
+        name, program = route.cases[index].spec.name, route.router.programs[index]
+        if program is None:
+            self.lines.append(ExplainLine("case", name, "otherwise", taken))
+            return
+        trace = program.trace(scope)
+        text = self._format(program.text, trace.value) if trace.error is None else self._mask.text(trace.error)
+        self.lines.append(ExplainLine("case", name, text, taken, failed))
+        first = None if trace.value is True else next((leaf for leaf in trace.leaves if leaf.decided), None)
+        self.lines += [self._leaf_line(leaf, marked=leaf is first) for leaf in trace.leaves]
+
+    def _leaf_line(self, leaf: Any, *, marked: bool) -> ExplainLine:
+        shown = [(text, self._format(text, value)) for text, value in leaf.sides]
+        sides = tuple((text, value) for text, value in shown if text != value)
+        value = self._format(leaf.text, leaf.value) if leaf.error is None else self._mask.text(leaf.error)
+        return ExplainLine("leaf", leaf.text, value, leaf.value is True, marked, leaf.decided, sides)
+
+    def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
+        others = [name for name in choice.allowed if name not in names]
+        skipped = f", not {', '.join(others)}" if others else ""
+        named = (", then " if choice.slip else ", ").join(names)
+        self.lines.append(ExplainLine("to", str(choice.names.text), f"{named}{skipped}", True))
+
+    def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
+        spec = self._config.targets[delivery.target]
+        size = "the original bytes" if delivery.body is None else f"{delivery.body.size} bytes"
+        order = "" if delivery.order_key is None else f", order key {self.value(spec.order_by, delivery.order_key)}"
+        values = "".join(
+            f", {key} = {self.value(key, value)}" for key, value in planned_values(delivery.values).items()
+        )
+        among = f", to one of {', '.join(spec.members)}" if spec.members else ""
+        among = f", in a batch of up to {spec.batch.count}" if spec.batch is not None else among
+        if RESPONSE_ROUTE_KEY in delivery.values:
+            among += f", its response to route {delivery.values[RESPONSE_ROUTE_KEY]}"
+        wait = delivery.due - message.accepted_at
+        delay = f", after {Duration(wait)}" if wait > 0 else ""
+        self.lines.append(ExplainLine("delivery", delivery.target, f"{size}{order}{values}{among}{delay}", True))
+
+    def value(self, written: object, text: str) -> str:
+        """A text that was computed by the expression `written`, masked when that names a hidden field."""
+        hidden = self._mask.hidden_field_in(str(written))
+        return self._mask.text(text) if hidden is None else self._mask.alias(hidden, text)
+
+    def _format(self, written: str, value: Any) -> str:
+        """A value as text, at most 40 characters. It is masked when its expression names a hidden field."""
+        if isinstance(value, BaseException):
+            return self._mask.text(describe(value))
+        builtin = to_builtins(value, enc_hook=str)
+        hidden = self._mask.hidden_field_in(written)
+        if hidden is not None and not isinstance(value, bool):
+            return self._mask.alias(hidden, builtin)
+        builtin = self._mask.tree(builtin)
+        text = str(builtin).lower() if isinstance(builtin, bool) else str(builtin)
+        text = f'"{text}"' if isinstance(value, str) else text
+        return text if len(text) <= 40 else f"{text[:37]}..."
+
+
+def _error_name(error: BaseException) -> str:
+    """The error's code, which `esb check --explain` explains; the class name of an error without a code."""
+    return error.code if isinstance(error, EsbError) else f"{type(error).__name__}:"
+
+
+def _is_prefix(one: Path, other: Path) -> bool:
+    """Whether one path is the beginning of the other."""
+    return all(first == second for first, second in zip(one, other, strict=False))
+
+
+def _expected_fields(step: CompiledStep, body: Any) -> Iterator[Path]:
+    """Yields the fields that a check or a write declares. For an XML Schema with several roots only the root of this
+    body counts."""
+    if step.kind != "check":
+        yield from ((name,) for name in CodecMembers.of(step.step.codec).columns)
+        return
+    contract = step.step.contract
+    shape = read_shape(contract.files[0].parent, contract.name)
+    for path in () if shape is None else _shape_fields(shape):
+        if contract.kind != "xsd" or path[0] in body:
+            yield path
+
+
+def _shape_fields(shape: Shape, above: Path = ()) -> Iterator[Path]:
+    inner = shape.item_shape()
+    for name, field in inner.fields.items():
+        yield from _shape_fields(field, (*above, name))
+    if not inner.fields and above:
+        yield above

@@ -1,0 +1,210 @@
+"""Plans the messages of stored deliveries again and compares the result with the original delivery. Used for replays
+with a preview."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.dry_run.impact import FAILED_STATES
+from esb.admin.dry_run.replan import Replanner, ReplanResult
+from esb.admin.dry_run.seen_messages import SeenMessages
+from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
+from esb.admin.store.message_queries import last_action_times
+from esb.admin.store.replay import EncodedOutput
+from esb.engine.store.outbox.engine_queries import body_sha256, messages_with_answers
+from esb.engine.store.outbox.rows import DeliveryParams
+from esb.engine.store.outbox.transaction import read_deliveries
+from esb.engine.store.records import NewDelivery, OpenMessage, StoredDelivery
+from esb.engine.store.sqlite.body_file import body_file_of
+from esb.errors import BodyDamaged, NotReady
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
+from esb.message.diff import describe_changes
+from esb.message.masking import Mask
+
+Verdict = Literal["changes", "same", "elsewhere", "passes", "fails", "untried"]
+"""changes: the target gets other content. same: it gets the same again. elsewhere: other targets get the message, or
+none. passes: a message that ended in planning gets through. fails: planning fails. untried: the body was pruned, or
+this configuration does not run the route here."""
+
+
+class DeliveryTrial(Struct, frozen=True, kw_only=True):
+    """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
+    it was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's
+    edit."""
+
+    id: str
+    route: str
+    target: str
+    accepted_at: float
+    failure: str
+    verdict: Verdict
+    details: tuple[str, ...] = ()
+    outputs: tuple[EncodedOutput, ...] = ()
+    is_edited: bool = False
+    edited_body: bytes | None = None
+
+
+class StoredItem(Struct, frozen=True):
+    """The stored data that a trial needs. `sent` is None for a message that ended in planning. `edited_at` is the time
+    of the last edit of a delivery."""
+
+    letter: DeadLetter
+    message: OpenMessage
+    sent: StoredDelivery | None
+    store: Path
+    edited_at: float | None = None
+    sent_sha256: bytes | None = None
+
+    @property
+    def has_unsent_edit(self) -> bool:
+        """Whether the body was edited after the delivery ended."""
+        return self.edited_at is not None and self.letter.ended_at is not None and self.edited_at > self.letter.ended_at
+
+
+def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]]) -> list[StoredItem]:
+    """Reads the rows of deliveries, and of messages (True). Pruned rows are left out."""
+    found = []
+    for row, is_message in rows:
+        letter = read_by_row(db, "message" if is_message else "delivery", row)
+        if letter is not None:
+            sent = None if is_message else read_deliveries(db, (row,))[0]
+            (message,) = messages_with_answers(db, [sent.message if sent else row], partial(body_file_of, store))
+            sha256 = body_sha256(db, sent.body_file) if sent and sent.body_file else None
+            found.append(StoredItem(letter, message, sent, store, sent_sha256=sha256))
+    edits = last_action_times(db, "edit", [f"delivery {item.letter.id}" for item in found if item.letter.edited])
+    return [replace(item, edited_at=edits.get(f"delivery {item.letter.id}")) for item in found]
+
+
+def try_stored(
+    items: Iterable[StoredItem], replanner: Replanner | None, mask: Mask, *, as_sent: bool = False
+) -> Iterator[DeliveryTrial]:
+    """Yields the trial of each item. `replanner` is None where the route does not run. With `as_sent` deliveries keep
+    their content."""
+    for item in items:
+        try:
+            yield _try_item(item, replanner, mask, as_sent)
+        except KeyError:
+            why = f"the configuration does not run route {item.letter.route} here"
+            yield _new_trial(item.letter, mask, "untried", (why,))
+        except (OSError, BodyDamaged, NotReady) as error:
+            yield _new_trial(item.letter, mask, "untried", (str(error),))
+
+
+def _try_item(item: StoredItem, replanner: Replanner | None, mask: Mask, as_sent: bool) -> DeliveryTrial:
+    letter, message, sent = item.letter, item.message, item.sent
+    if sent is not None and as_sent:
+        output = EncodedOutput(_sent_body(sent, item), sent.media)
+        details = ("the edited body",) if item.has_unsent_edit else ()
+        return replace(_new_trial(letter, mask, "changes" if details else "same", details), outputs=(output,))
+    if message.made == "tap":
+        return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
+    if message.body is None and message.body_file is None:
+        raise FileNotFoundError("its body is deleted")
+    if replanner is None:
+        raise KeyError(message.route)
+    result = replanner.plan(message, seen := SeenMessages())
+    mask = seen.hidden_by(mask)
+    if sent is None:
+        trial = _message_trial(letter, result, mask)
+    else:
+        # A damaged output is only compared: the replay replaces it.
+        before = _sent_body(sent, replace(item, sent_sha256=None))
+        trial = _compare(item, sent, before, result, replanner, mask)
+    return replace(trial, edited_body=result.content() if letter.edited else None)
+
+
+def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
+    failure = "" if letter.state == "delivered" else mask.text(letter.reason)
+    return DeliveryTrial(
+        id=letter.id, route=letter.route, target=letter.target, accepted_at=letter.accepted_at, failure=failure,
+        verdict=verdict, details=details, is_edited=letter.edited,
+    )  # fmt: skip
+
+
+def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> DeliveryTrial:
+    """The trial of a message that ended in planning, with all deliveries that would be made of it."""
+    if result.state in FAILED_STATES:
+        return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
+    plans = list(result.with_inner())
+    outputs = tuple(output for plan in plans for output in _outputs(plan))
+    names = ", ".join(sorted({output.target for output in outputs}))
+    if result.state == "unknown":
+        details = [f"what goes out depends on {result.reason}"]
+    else:
+        details = [f"to {names}" if names else f"nothing goes out now: {result.state}"]
+    details += [mask.text(f"a part is {plan.state}: {plan.reason}") for plan in plans if plan.state in FAILED_STATES][
+        :3
+    ]
+    return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs)
+
+
+def _compare(
+    item: StoredItem, sent: StoredDelivery, before: bytes, result: ReplanResult, replanner: Replanner, mask: Mask
+) -> DeliveryTrial:
+    delivery = item.letter
+    found = next((new for new in result.deliveries if (new.target, new.nr) == (sent.target, sent.nr)), None)
+    if found is None:
+        if result.state in FAILED_STATES:
+            return _new_trial(delivery, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
+        if result.state == "unknown":
+            return _new_trial(delivery, mask, "untried", (f"unknown: {result.reason}",))
+        return _moved_trial(_new_trial(delivery, mask, "elsewhere", ()), result)
+    after = result.content(found)
+    details = (
+        list(describe_changes(before, after, (sent.media, found.media), replanner.tree, mask))
+        if before != after
+        else []
+    )
+    details += [f"another {label}" for label in _changed_metadata(item, sent, found)]
+    trial = _new_trial(delivery, mask, "changes" if details else "same", tuple(details))
+    # The running target may need values that only the older plan has.
+    older = {key: value for key, value in sent.values.items() if key not in (RESPONSE_ROUTE_KEY, VARIABLES_KEY)}
+    params = DeliveryParams({**older, **found.values}, found.headers, None, found.head)
+    siblings = sum(new.target == sent.target for new in result.deliveries)
+    output = EncodedOutput(after, found.media, params, order_key=found.order_key, siblings=siblings)
+    return replace(trial, outputs=(output,))
+
+
+def _outputs(result: ReplanResult) -> tuple[EncodedOutput, ...]:
+    return tuple(
+        EncodedOutput(
+            result.content(new), new.media, DeliveryParams(new.values, new.headers, None, new.head), new.target,
+            new.nr,
+            new.order_key, new.due, new.expires, handed_over=len(result.inner),
+        )
+        for new in result.deliveries
+    )  # fmt: skip
+
+
+def _moved_trial(trial: DeliveryTrial, result: ReplanResult) -> DeliveryTrial:
+    """The trial of a delivery whose message now goes to other targets, or to none."""
+    others = _outputs(result)
+    names = ", ".join(sorted({new.target for new in others}))
+    return replace(trial, details=(f"to {names}, not to {trial.target}" if names else result.state,), outputs=others)
+
+
+def _changed_metadata(item: StoredItem, sent: StoredDelivery, new: NewDelivery) -> Iterator[str]:
+    """Yields the differences apart from the body. A replaced output keeps the values of older plans too."""
+    older = sent.values if item.letter.edited else {}
+    if planned_values(sent.values) != planned_values({**older, **new.values}):
+        yield "address"
+    if any(sent.values.get(key) != new.values.get(key) for key in (RESPONSE_ROUTE_KEY, VARIABLES_KEY)):
+        yield "route or variables for the response"
+    if dict(sent.headers) != dict(item.message.headers if new.headers is None else new.headers):
+        yield "set of headers"
+
+
+def _sent_body(sent: StoredDelivery, item: StoredItem) -> bytes:
+    """The body that was sent to the target."""
+    if sent.content is not None:
+        return sent.content
+    if sent.body_file is None:
+        raise FileNotFoundError("the sent body is deleted")
+    return body_file_of(item.store, sent.body_file).read(item.sent_sha256)

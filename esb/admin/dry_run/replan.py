@@ -1,0 +1,281 @@
+"""Plans stored messages again with any configuration, through all staged steps. Nothing is stored or sent."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.dry_run.recorded_answers import replay_requests
+from esb.clock import Clock
+from esb.config.loader import load
+from esb.config.locations import restore_config
+from esb.config.model import Config, RouteSpec
+from esb.engine.routing.compiled_route import RouteCompiler
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.row_use import MissedRow, noting_missed_rows
+from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.staged.aggregation_state import aggregate_alone
+from esb.engine.staged.part_reader import PartReader
+from esb.engine.staged.resume import read_body, replan, stored_message
+from esb.engine.store.records import NewBody, NewDelivery, NewMessage, OpenMessage
+from esb.errors import ConfigError, Invalid, MessageError, describe
+from esb.message.config_format import noting_differences_apart
+from esb.plugin.interfaces import Codec
+from esb.plugin.registry import Registry
+from esb.plugin.remote_steps import Answer
+from esb.plugin.watchdog import Watchdog
+
+_trace = msgspec.msgpack.Decoder(DecisionLog).decode
+
+
+Codecs = Callable[[str, Mapping[str, Any]], Codec]
+"""Returns a codec by its name and options."""
+
+
+class ReplanResult(Struct, frozen=True):
+    """The plan of a message in one route.
+
+    `state` is "refused" when the sender would get an error, with the HTTP status in `reason`. `inner`: the parts of a
+    split message, the messages for other routes, and copies that steps send aside (`tapped`). `cut`: there are more
+    parts than were planned. `unread` is the stored message when planning did not need its file; `body` is empty
+    then. `differences` are those between the formats that the message has shown, each with its place."""
+
+    route: str
+    state: str
+    reason: str = ""
+    key: str | None = None
+    body: bytes = b""
+    deliveries: tuple[NewDelivery, ...] = ()
+    inner: tuple[ReplanResult, ...] = ()
+    trace: bytes = b""
+    refusal: str = ""
+    cut: bool = False
+    uid: str = ""
+    tapped: bool = False
+    missed_rows: Sequence[MissedRow] = ()
+    unread: OpenMessage | None = None
+    differences: Sequence[tuple[str, str]] = ()
+
+    def content(self, delivery: NewDelivery | None = None) -> bytes:
+        """The bytes of a delivery, or of the message itself. Raises BodyDamaged and OSError."""
+        if delivery is not None and delivery.body is not None:
+            return delivery.body.data or b""
+        return self.body if self.unread is None else read_body(self.unread)
+
+    @property
+    def code(self) -> str:
+        """The code of the first error; "" when there is none."""
+        errors = self.decision.errors
+        return self.refusal or (errors[0].code if errors else "")
+
+    @property
+    def decision(self) -> DecisionLog:
+        """The decision log: true cases, findings, and the step where the message ended."""
+        return _trace(self.trace) if self.trace else DecisionLog()
+
+    def with_inner(self) -> Iterator[ReplanResult]:
+        """Yields this plan and the plans of all messages that were made of it."""
+        yield self
+        for item in self.inner:
+            yield from item.with_inner()
+
+
+class Replanner:
+    """Plans stored messages with one configuration. Each is planned in the calling thread."""
+
+    def __init__(self, config: Config, planners: Mapping[str, Planner], codecs: Codecs, watchdog: Watchdog) -> None:
+        self.config = config
+        self.planners = planners
+        self._codecs = codecs
+        self._json = codecs("json", {})
+        self._watchdog = watchdog
+
+    def tree(self, body: bytes, media: str) -> Any:
+        """The tree of a delivered body, for comparison field by field; None for a format without fields."""
+        try:
+            codec = self._codecs("xml", {}) if "xml" in media else self._json
+            return codec.decode(body).tree
+        except (MessageError, ConfigError):
+            return None
+
+    def plan(
+        self, row: OpenMessage, listener: PlanListener | None = None, each: Callable[[ReplanResult], bool] | None = None
+    ) -> ReplanResult:
+        """Plans a stored message. For a split message the result has the first chunk of parts; with `each` it has none,
+        and `each` gets the parts one by one, as long as it returns True.
+
+        Raises KeyError for a route that the configuration does not have or that this machine cannot run, and for a part
+        or an aggregated message that this configuration does not make. Raises BodyDamaged and OSError."""
+        with noting_missed_rows() as missed, noting_differences_apart() as shown:
+            result = self._plan(row, listener, each)
+        return replace(result, missed_rows=missed, differences=tuple(shown))
+
+    def _plan(
+        self, row: OpenMessage, listener: PlanListener | None, each: Callable[[ReplanResult], bool] | None
+    ) -> ReplanResult:
+        planner = self.planners[row.route]
+        if row.made == "part" and planner.route.split_index is None:
+            raise KeyError("split")
+        if row.made == "gathered" and not planner.route.has_staged_step(_trace(row.trace).after):
+            raise KeyError("gather")
+        is_unread = row.body_file is not None and row.made not in ("part", "gathered") and planner.route.ignores_body
+        data = b"" if is_unread else read_body(row)
+        body = NewBody(data=data, size=row.size, media=row.media)
+        message = stored_message(row, data)
+        try:
+            if row.made in ("part", "gathered"):
+                owner = f"route {row.route}"
+                new = self._watchdog.guard_in_thread(owner, row.size, replan, planner, row, data, self._json, listener)
+                key = None
+            else:
+                plan = self._watchdog.guard_in_thread(
+                    f"route {row.route}", row.size, planner.plan, message, body, may_refuse=row.made == "source",
+                    listener=listener,
+                )  # fmt: skip
+                new, key = plan.message, plan.key
+        except Invalid as refusal:
+            return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
+        recorded = {answer.about: answer for step in row.answers.values() for answer in step.values()}
+        onward = _Continuation(self.planners, self._json, self._watchdog, {**row.recorded, **recorded}, listener, each)
+        result = onward.result(new, key, data, row)
+        return replace(result, unread=row) if is_unread else result
+
+
+class _Continuation(Struct, frozen=True):
+    """Continues the plan of a message, and of all messages made of it, through the staged steps. `replies` are recorded
+    replies by the fingerprint of their request."""
+
+    planners: Mapping[str, Planner]
+    json: Codec
+    watchdog: Watchdog
+    replies: Mapping[bytes, Answer]
+    listener: PlanListener | None
+    each: Callable[[ReplanResult], bool] | None
+
+    def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> ReplanResult:
+        if new.stage.startswith("remote:"):
+            return self._continue_requests(new, key, data, row)
+        inner = self._made_results(new.made_messages)
+        state, reason, more = new.state, new.reason, False
+        if new.stage.startswith("split:"):
+            parts, error, more = self._split(new, row)
+            inner += parts
+            state, reason = ("split", "") if error is None else ("quarantined", describe(error))
+        elif new.stage and new.made == "part":
+            state = "gathered"  # with the other parts
+        elif new.stage:
+            return self._aggregate_alone(new, key, data, row)
+        return ReplanResult(
+            new.route, state, reason, key, data, tuple(new.deliveries), tuple(inner), new.trace, cut=more,
+            uid=new.uid, tapped=new.made == "tap",
+        )  # fmt: skip
+
+    def _made_results(self, made: Iterable[NewMessage]) -> list[ReplanResult]:
+        """The plans of messages that were made of this one, without a listener."""
+        quiet = replace(self, listener=None, each=None)
+        return [quiet.result(item, item.once, item.body.data or b"") for item in made]
+
+    def _continue_requests(
+        self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None
+    ) -> ReplanResult:
+        """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
+        staged = replace(_as_stored(new, row), answers={})
+        while new.stage.startswith("remote:"):
+            found = replay_requests(self.planners[new.route], staged, self.replies, self.json, self.listener)
+            if found.new is None:
+                reason = f"the reply of {' and '.join(found.unknown)}"
+                return ReplanResult(new.route, "unknown", reason, key, data, trace=new.trace, uid=new.uid)
+            new = found.new
+            staged = replace(_as_stored(new, staged), answers=found.answers)
+        return self.result(new, key, data, staged)
+
+    def _aggregate_alone(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> ReplanResult:
+        """Continues a message in front of an aggregating step, as if no other message came."""
+        [progress], made = aggregate_alone(self.planners[new.route], [_as_stored(new, row)], self.json, self.listener)
+        inner = self._made_results((*progress.made, *made))
+        return ReplanResult(
+            new.route, progress.state, "" if progress.state == "gathered" else progress.reason, key, data,
+            tuple(progress.deliveries), tuple(inner), progress.trace or new.trace, uid=new.uid,
+        )  # fmt: skip
+
+    def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[ReplanResult]:
+        """The plans of messages that are aggregated from these parts."""
+        rows = [row for part in parts if (row := self._after_requests(part)) is not None and row.stage]
+        return self._made_results(
+            aggregate_alone(self.planners[rows[0].route], rows, self.json, self.listener)[1] if rows else ()
+        )
+
+    def _after_requests(self, part: NewMessage) -> OpenMessage | None:
+        """A part behind its steps with requests; None when a reply is not known."""
+        row = _as_stored(part, None)
+        while row.stage.startswith("remote:"):
+            found = replay_requests(self.planners[row.route], row, self.replies, self.json, None)
+            if found.new is None:
+                return None
+            row = replace(_as_stored(found.new, row), answers=found.answers)
+        return row
+
+    def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[ReplanResult], MessageError | None, bool]:
+        """The plans of the first chunk of parts, the error that ends the input, and whether there are more parts."""
+        cut = PartReader(self.planners[new.route], _as_stored(new, row), self.json, self.watchdog, self.listener)
+        error, finished = cut.start(0), False
+        staged: list[NewMessage] = []
+        while error is None and not finished:
+            made, error, finished = cut.next_chunk()
+            staged += [part for part in made if part.stage]
+            parts = self._made_results(made)
+            if self.each is None:
+                whole = self._aggregate_parts(staged) if error is None else []
+                return [*parts, *whole], error, error is None and not finished
+            if not all(self.each(part) for part in parts):
+                return self._aggregate_parts(staged), None, True
+        return self._aggregate_parts(staged) if error is None else [], error, False
+
+
+def _as_stored(new: NewMessage, row: OpenMessage | None) -> OpenMessage:
+    """A planned message in the form in which it would be read from the store."""
+    return OpenMessage(
+        row=0, uid=new.uid, made=new.made, route=new.route, caller=new.caller, accepted_at=new.accepted_at,
+        stage=new.stage, headers=new.headers, source=new.source, config_hash=new.config_hash,
+        body=new.body.data if row is None or row.body_file is None else None,
+        body_file=None if row is None else row.body_file, media=new.body.media, size=new.body.size,
+        parent=new.parent, part=new.part, last=new.last, trace=new.trace,
+        answers={} if row is None else row.answers,
+    )  # fmt: skip
+
+
+@asynccontextmanager
+async def open_replanner(
+    config: Config, registry: Registry, clock: Clock, watchdog: Watchdog, only: Collection[str] | None = None
+) -> AsyncIterator[Replanner]:
+    """Opens the steps of a configuration for the duration of the block, but not its sources and targets. `only` limits
+    this to some routes and the routes that their messages enter. Raises ConfigError."""
+    async with AsyncExitStack() as stack:
+        services = await stack.enter_async_context(BusServices(config, registry, clock))
+        compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings)
+        asked = config if only is None else replace(config, routes=_with_entered_routes(config, only))
+        planners = await compile_planners(asked, compiler, services.zone)
+        yield Replanner(config, planners, services.codec, watchdog)
+
+
+def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
+    """These routes and the routes that their messages may enter, in the order of the configuration."""
+    found = set(names) & config.routes.keys()
+    while more := {route for name in found for route in config.routes[name].next_routes} - found:
+        found |= more
+    return {name: spec for name, spec in config.routes.items() if name in found}
+
+
+def load_definition(file: Path, registry: Registry, definition: bytes, folder: Path) -> Config:
+    """Loads a configuration that the store has by its hash. Its other files are written into `folder`, which must exist
+    as long as the configuration is used. Raises ConfigError."""
+    stored = restore_config(definition, folder)
+    return load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)

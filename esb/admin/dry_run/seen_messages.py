@@ -1,0 +1,25 @@
+"""Finds the hidden values of a message by its planning: only the steps can open every body and lookup."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.masked_text import with_message
+from esb.engine.routing.step_runner import PlanListener
+from esb.message.masking import Mask
+from esb.message.message import Message
+
+
+class SeenMessages(PlanListener):
+    """Keeps a message as each step has left it."""
+
+    def __init__(self) -> None:
+        self._messages: list[Message] = []
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        self._messages += [before, *after] if isinstance(after, Sequence) else [before]
+
+    def hidden_by(self, mask: Mask) -> Mask:
+        """The mask with the hidden values of these messages."""
+        return with_message(mask, *self._messages)

@@ -1,0 +1,50 @@
+"""Remembers the backlog of each target for a day, in memory, and measures how fast it shrinks."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from esb.clock import Clock
+from esb.engine.store.store import Store
+
+MAX_SAMPLES: Final = 12
+"""A minute of maintenance runs."""
+MIN_SPAN_S: Final = 2.0
+HISTORY_MINUTES: Final = 24 * 60
+
+
+def shrinkage_per_s(samples: Iterable[tuple[float, int]], now: float, count: int) -> float:
+    """How fast a number has fallen to `count` since the largest of its samples (time, number), so that an outage before
+    that one does not lower the rate. 0 when it does not shrink."""
+    peak, at = max([(number, at) for at, number in samples if now - at >= MIN_SPAN_S], default=(0, 0.0))
+    return (peak - count) / (now - at) if peak > count else 0.0
+
+
+class BacklogTrend:
+    """A job of the maintenance. The rate is net of new deliveries, so that it predicts when the backlog is gone."""
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+        self._samples: deque[tuple[float, Mapping[str, int]]] = deque(maxlen=MAX_SAMPLES)
+        self._peaks: dict[int, dict[str, int]] = {}
+
+    async def sample(self) -> None:
+        """Remembers the present backlog."""
+        now, counts = self._clock.now(), self._store.count_waiting()
+        self._samples.append((now, counts))
+        peaks = self._peaks.setdefault(int(now // 60), {})
+        peaks |= {target: count for target, count in counts.items() if count > peaks.get(target, 0)}
+        if len(self._peaks) > HISTORY_MINUTES + 1:
+            del self._peaks[next(iter(self._peaks))]
+
+    def series(self, target: str) -> dict[str, int]:
+        """The largest backlog of each minute that had one, by the number of the minute since 1970."""
+        return {str(minute): peaks[target] for minute, peaks in self._peaks.items() if target in peaks}
+
+    def shrinkage_per_s(self, target: str) -> float:
+        """Deliveries a second since the largest backlog of the last minute."""
+        samples = [(at, counts.get(target, 0)) for at, counts in self._samples]
+        return shrinkage_per_s(samples, self._clock.now(), self._store.count_waiting().get(target, 0))

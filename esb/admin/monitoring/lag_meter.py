@@ -1,0 +1,114 @@
+"""Asks the brokers of sources how many messages wait, and measures how fast that number shrinks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.monitoring.backlog_trend import shrinkage_per_s
+from esb.clock import Clock
+from esb.config.model import SourceSpec
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.running_config import RunningConfig
+from esb.engine.tasks import Tasks
+from esb.errors import describe
+from esb.plugin.interfaces import Lag
+
+INTERVAL_S: Final = 10.0
+"""Seconds between two questions to one broker, at least."""
+TIMEOUT_S: Final = 20.0
+STALE_S: Final = 90.0
+"""Seconds after which the last answer no longer counts."""
+MAX_SAMPLES: Final = 7
+"""A minute of answers."""
+
+
+class LagReading(Struct, frozen=True):
+    """The last answer of a broker. Without a `lag`, `error` has the reason, or is empty when this process has not
+    asked. `catch_up_s` is None while the lag does not shrink."""
+
+    lag: Lag | None = None
+    catch_up_s: float | None = None
+    error: str = ""
+
+
+class _Meter(Struct):
+    """The readings of one source, as long as its options stay."""
+
+    spec: SourceSpec
+    asked_at: float
+    samples: deque[tuple[float, int]]
+    reading: LagReading = LagReading()
+    task: asyncio.Task[None] | None = None
+
+
+class SourceLags:
+    """A job of the maintenance. Of the workers of a machine only the first asks. It asks for paused and closed sources
+    too, but not for those of a route that is off."""
+
+    def __init__(
+        self, running: RunningConfig, sources: Sequence[SourceState], clock: Clock, tasks: Tasks, worker: int
+    ) -> None:
+        self._running = running
+        self._sources = sources
+        self._clock = clock
+        self._tasks = tasks
+        self._worker = worker
+        self._meters: dict[str, _Meter] = {}
+
+    async def ask_due(self) -> None:
+        """Starts the questions that are due. It does not wait: a silent broker must not hold up the maintenance."""
+        now, meters = self._clock.now(), {}
+        for state in filter(self._is_asked_here, self._sources):
+            meter = self._meters.get(state.name)
+            if meter is None or meter.spec.options != state.spec.options:
+                meter = _Meter(state.spec, now - INTERVAL_S, deque(maxlen=MAX_SAMPLES))
+            meters[state.name] = meter
+            if now - meter.asked_at >= INTERVAL_S and (meter.task is None or meter.task.done()):
+                meter.asked_at = now
+                meter.task = self._tasks.start(self._ask(state, meter), name=f"lag of {state.name}")
+        self._meters = meters
+
+    def reading(self, source: str) -> LagReading:
+        """The last reading of a source."""
+        if (meter := self._meters.get(source)) is None:
+            return LagReading()
+        is_stale = self._clock.now() - meter.asked_at > STALE_S
+        return LagReading(error=f"no answer for more than {STALE_S:.0f} s") if is_stale else meter.reading
+
+    def _is_asked_here(self, state: SourceState) -> bool:
+        is_pinned_to_worker = "/" in (state.spec.node or "")
+        route = self._running.config.routes.get(state.route.name)
+        is_wanted = state.spec.has_lag and route is not None and route.off is None
+        return is_wanted and (self._worker == 1 or is_pinned_to_worker)
+
+    async def _ask(self, state: SourceState, meter: _Meter) -> None:
+        services, ask = self._running.services, state.spec.component.lag
+        assert ask is not None
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                lag = _checked(await ask(state.spec.options, services.context(state.spec, state.name)))
+        except (Exception, SystemExit, KeyboardInterrupt) as error:
+            reason = f"no answer within {TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else describe(error)
+            meter.reading = LagReading(error=reason if services.mask is None else services.mask.text(reason))
+            return
+        now = self._clock.now()
+        is_closed = state.paused is not None or bool(state.closed_reason)
+        if is_closed:
+            meter.samples.clear()
+        rate = shrinkage_per_s(meter.samples, now, lag.messages)
+        meter.samples.append((now, lag.messages))
+        meter.reading = LagReading(lag, lag.messages / rate if rate else None if lag.messages else 0.0)
+
+
+def _checked(lag: object) -> Lag:
+    """The result of a plugin. Raises TypeError for one that status and metrics could not show."""
+    if not isinstance(lag, Lag):
+        raise TypeError(f"its lag is a {type(lag).__name__}, not a Lag")
+    if not all(type(n) is int and n >= 0 for n in (lag.messages, *lag.partitions.values())):
+        raise TypeError("its lag is no number of messages")
+    return lag

@@ -1,0 +1,421 @@
+"""Dead letters: deliveries and messages that need attention (dead, parked, quarantined), in groups and one by one.
+Never writes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from esb.admin.store.message_queries import (
+    IN_ROUTES,
+    MESSAGE,
+    QUEUE_STATES,
+    AttemptRow,
+    HeldQueue,
+    Journey,
+    attempts,
+    delivery_id,
+    find_delivery,
+    journey,
+    list_routes,
+    message_row,
+)
+from esb.config.contracts.waivers import broken_rules
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
+from esb.engine.store.sqlite import body_table
+
+Kind = Literal["delivery", "message"]
+
+
+class Selection(Struct, frozen=True, kw_only=True):
+    """Selects deliveries or messages: by ids, by group, by route and target, by when they were accepted."""
+
+    ids: tuple[str, ...] = ()
+    fingerprint: str | None = None
+    route: str | None = None
+    routes: tuple[str, ...] | None = None
+    """The routes that the caller is limited to."""
+    target: str | None = None
+    since: float | None = None
+    until: float | None = None
+
+    def has_route(self, route: str) -> bool:
+        return self.route in (None, route) and (self.routes is None or route in self.routes)
+
+
+class DeadLetterGroup(Struct, frozen=True, kw_only=True):
+    """Dead letters with one reason: how many, since when, and the newest as an example. `rule` is the contract rule
+    that they broke."""
+
+    fingerprint: str
+    kind: Kind
+    route: str
+    target: str
+    state: str
+    reason: str
+    count: int
+    first: float
+    last: float
+    example: str
+    rule: str = ""
+
+
+class DeadLetter(Struct, frozen=True, kw_only=True):
+    """One held delivery, or one message that ended in planning (`target` "" and no attempts then)."""
+
+    id: str
+    kind: Kind
+    row: int
+    uid: str
+    route: str
+    target: str
+    state: str
+    reason: str
+    fingerprint: str
+    accepted_at: float
+    ended_at: float | None
+    attempts: int
+    crashes: int
+    size: int
+    edited: bool
+    by_delivery: bool = False
+
+
+class DeadLetterBody(Struct, frozen=True):
+    """A body: in `data`, or in the store's `file`; None and None when it was pruned."""
+
+    id: int
+    data: bytes | None
+    file: str | None
+    size: int
+    media: str
+
+
+class DeadLetterRecord(Struct, frozen=True, kw_only=True):
+    """Everything known of one dead letter. `original` is the body as it was accepted, `sent` as the target would get it
+    (or as it was at the failing step), `edited` as a person changed it."""
+
+    letter: DeadLetter
+    journey: Journey
+    original: DeadLetterBody | None
+    sent: DeadLetterBody | None
+    edited: DeadLetterBody | None
+    step: str
+    kind: str
+    code: str
+    place: str
+    errors: tuple[Any, ...]
+    attempts: tuple[AttemptRow, ...]
+    values: dict[str, str]
+
+
+_NAMES = {
+    "d": f"m.route || '/' || d.target || '/' || coalesce({opened('d.fingerprint')}, '')",
+    "m": f"m.route || '/' || coalesce({opened('m.fingerprint')}, '')",
+}
+"""The names of groups: similar errors within a route, and for deliveries at one target."""
+# The first terms repeat the condition of the index: SQLite does not see by itself that it covers one state.
+_HELD_DELIVERIES = """FROM delivery d INDEXED BY delivery_held JOIN message m ON m.id = d.message
+WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
+_HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
+_DELIVERY = f"""SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, {_NAMES["d"]}, m.accepted_at,
+d.ended_at, d.attempts, d.crashes, d.size, d.edited IS NOT NULL"""
+_MESSAGE = f"""SELECT m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]}, m.accepted_at, m.closed_at,
+coalesce(b.size, 0), m.edited IS NOT NULL, m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING}"""
+_DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
+_MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
+_ONE_DELIVERY = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
+_ITS_DELIVERIES = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE m.uid = ?"
+_ONE_MESSAGE = f"{_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"
+_TERMS = {
+    "fingerprint": "{name} = :fingerprint",
+    "route": "m.route = :route",
+    "since": "m.accepted_at >= :since",
+    "until": "m.accepted_at < :until",
+}
+_DELIVERY_GROUPS = f"""SELECT {_NAMES["d"]}, m.route, d.target, d.state, max({opened("d.error")}), count(*),
+min(m.accepted_at), max(m.accepted_at), max(d.id) {_HELD_DELIVERIES}"""
+_MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max({opened("m.reason")}), count(*),
+min(m.accepted_at), max(m.accepted_at), max(m.id) FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
+
+_WITHOUT_TARGET = f"""SELECT target, sum({opened("error")} LIKE 'no-target:%'), count(*)
+FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
+_HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
+_COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
+WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
+_GROUP_END = """SELECT accepted_at, id FROM held WHERE state = ? AND route = ? AND target = ? AND fingerprint = ?
+ORDER BY accepted_at {0}, id {0} LIMIT 1"""
+
+
+def count_without_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
+    """For each target: how many deliveries are parked because the configuration had no target of its name, and how many
+    are parked for any reason."""
+    return {name: (missing, parked) for name, missing, parked in db.execute(_WITHOUT_TARGET) if missing}
+
+
+def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int]]:
+    """How many messages of each route are held in each queue; deliveries are not counted."""
+    found: dict[str, dict[HeldQueue, int]] = {}
+    for box, (_, state) in QUEUE_STATES.items():
+        for route, count in db.execute(_HELD_BY_ROUTE, {"state": state}):
+            found.setdefault(route, {})[box] = count
+    return found
+
+
+def group_dead_letters(db: sqlite3.Connection, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:
+    """The dead letters of a queue in groups of similar errors, the largest first."""
+    read = _read_counted_groups if which.since is None and which.until is None else _count_groups
+    db.execute("SAVEPOINT groups")  # a group and its example are read as of one moment
+    try:
+        return sorted(read(db, box, which), key=lambda group: (-group.count, group.route, group.target))
+    finally:
+        if db.in_transaction:
+            db.execute("RELEASE groups")
+
+
+def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
+    """The groups from their kept counts: the cost does not depend on their sizes."""
+    found: list[DeadLetterGroup] = []
+    for *key, count in db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall():
+        state, route, target, mark = key
+        name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
+        if which.fingerprint in (None, name) and which.has_route(route):
+            key[3] = index_of(db, mark)
+            (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
+            query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
+            (reason,) = db.execute(query, (row,)).fetchone()
+            group = (name, route, target, state, reason, count, first, last, row)
+            found.append(_group(db, "delivery" if target else "message", group))
+    return found
+
+
+def _count_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
+    """The groups of a span of time, counted row by row."""
+    delivery, message = QUEUE_STATES[box]
+    found: list[DeadLetterGroup] = []
+    if delivery:
+        where, values = _terms(which, "d", delivery)
+        rows = db.execute(f"{_DELIVERY_GROUPS}{where} GROUP BY 1, 2, 3", values).fetchall()
+        found += [_group(db, "delivery", row) for row in rows]
+    if which.target is None:
+        where, values = _terms(which, "m", message)
+        rows = db.execute(f"{_MESSAGE_GROUPS}{where} GROUP BY 1, 2", values).fetchall()
+        found += [_group(db, "message", row) for row in rows]
+    return found
+
+
+def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]:
+    given: dict[str, Any] = {"state": state}
+    where = ""
+    for name, text in _TERMS.items():
+        value = getattr(which, name)
+        if value is not None:
+            where += f" AND {text.format(name=_NAMES[row])}"
+            given[name] = value
+    if which.routes is not None:
+        where += f" AND {IN_ROUTES}"
+        given["routes"] = list_routes(which.routes)
+    if which.target is not None:
+        where += " AND d.target = :target"
+        given["target"] = which.target
+    return where, given
+
+
+def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
+    if kind == "delivery":
+        name = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
+        example = delivery_id(*db.execute(name, (row[8],)).fetchone())
+        rules = []
+    else:
+        example, trace = db.execute("SELECT uid, trace FROM message WHERE id = ?", (row[8],)).fetchone()
+        rules = broken_rules(unpack_values(trace))
+    return DeadLetterGroup(
+        fingerprint=row[0],
+        kind=kind,
+        route=row[1],
+        target=row[2],
+        state=row[3],
+        reason=row[4],
+        count=row[5],
+        first=row[6],
+        last=row[7],
+        example=example,
+        rule=rules[0] if rules else "",
+    )
+
+
+def read_dead_letters(
+    db: sqlite3.Connection,
+    box: HeldQueue,
+    which: Selection = Selection(),
+    *,
+    limit: int = 100,
+    after: tuple[int, int] = (0, 0),
+) -> list[DeadLetter]:
+    """The dead letters of a queue: deliveries, then messages, the oldest first. `after` are the last rows of the page
+    before."""
+    if which.ids:
+        found = [item for name in which.ids for item in _read_by_id(db, name)]
+        return [item for item in found if _is_in_queue(item, box) and _is_selected(item, which)]
+    delivery, message = QUEUE_STATES[box]
+    items: list[DeadLetter] = []
+    if delivery:
+        where, given = _terms(which, "d", delivery)
+        query = f"{_DELIVERIES}{where} AND d.id > :after ORDER BY d.id LIMIT :limit"
+        rows = db.execute(query, {**given, "after": after[0], "limit": limit})
+        items += [_delivery_letter(row) for row in rows.fetchall()]
+    if which.target is None and len(items) < limit:
+        where, given = _terms(which, "m", message)
+        query = f"{_MESSAGES}{where} AND m.id > :after ORDER BY m.id LIMIT :limit"
+        rows = db.execute(query, {**given, "after": after[1], "limit": limit - len(items)})
+        items += [_message_letter(row) for row in rows.fetchall()]
+    return items
+
+
+def _read_by_id(db: sqlite3.Connection, name: str) -> list[DeadLetter]:
+    """A delivery by its id, or a message with all its deliveries by the message's id."""
+    found = read_dead_letter(db, name)
+    if found is None or found.kind == "delivery":
+        return [] if found is None else [found]
+    return [found, *(_delivery_letter(row) for row in db.execute(_ITS_DELIVERIES, (name,)).fetchall())]
+
+
+def _is_in_queue(item: DeadLetter, box: HeldQueue) -> bool:
+    """Whether a dead letter belongs to the queue. A message that is dead only because of a delivery belongs to none."""
+    return item.state == QUEUE_STATES[box][0 if item.kind == "delivery" else 1] and not item.by_delivery
+
+
+def _is_selected(item: DeadLetter, which: Selection) -> bool:
+    return (
+        which.fingerprint in (None, item.fingerprint)
+        and which.target in (None, item.target)
+        and which.has_route(item.route)
+        and (which.since is None or item.accepted_at >= which.since)
+        and (which.until is None or item.accepted_at < which.until)
+    )
+
+
+def last_rows(items: Sequence[DeadLetter], before: tuple[int, int] = (0, 0)) -> tuple[int, int]:
+    """The last delivery's row and the last message's of a page: the next page begins `after` them."""
+    return (
+        max((item.row for item in items if item.kind == "delivery"), default=before[0]),
+        max((item.row for item in items if item.kind == "message"), default=before[1]),
+    )
+
+
+def _delivery_letter(row: Row) -> DeadLetter:
+    return DeadLetter(
+        id=delivery_id(row[1], row[2], row[3], row[4]),
+        kind="delivery",
+        row=row[0],
+        uid=row[1],
+        route=row[5],
+        target=row[2],
+        state=row[6],
+        reason=row[7],
+        fingerprint=row[8],
+        accepted_at=row[9],
+        ended_at=row[10],
+        attempts=row[11],
+        crashes=row[12],
+        size=row[13],
+        edited=bool(row[14]),
+    )
+
+
+def _message_letter(row: Row) -> DeadLetter:
+    return DeadLetter(
+        id=row[1],
+        kind="message",
+        row=row[0],
+        uid=row[1],
+        route=row[2],
+        target="",
+        state=row[3],
+        reason=row[4],
+        fingerprint=row[5],
+        accepted_at=row[6],
+        ended_at=row[7],
+        attempts=0,
+        crashes=0,
+        size=row[8],
+        edited=bool(row[9]),
+        by_delivery=bool(row[10]),
+    )
+
+
+def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
+    """A delivery or a message by its id, in any state."""
+    number = find_delivery(db, name)
+    if number is not None:
+        return _delivery_letter(db.execute(_ONE_DELIVERY, (number,)).fetchone())
+    row = db.execute(_ONE_MESSAGE, (name,)).fetchone()
+    return None if row is None else _message_letter(row)
+
+
+def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:
+    """The business keys of each of these messages."""
+    rows = (row for uid in uids for row in db.execute(f"{MESSAGE} WHERE m.uid = ?", (uid,)).fetchall())
+    return {message.uid: message.keys for message in map(message_row, rows)}
+
+
+def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter | None:
+    """A delivery or a message by its row, in any state."""
+    if kind == "delivery":
+        row = db.execute(_ONE_DELIVERY, (number,)).fetchone()
+        return None if row is None else _delivery_letter(row)
+    row = db.execute("SELECT uid FROM message WHERE id = ?", (number,)).fetchone()
+    return None if row is None else read_dead_letter(db, row[0])
+
+
+def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
+    """Everything known of one dead letter; None when there is no such id."""
+    item = read_dead_letter(db, name)
+    if item is None:
+        return None
+    whole = journey(db, item.uid)
+    assert whole is not None
+    if item.kind == "delivery":
+        query = "SELECT d.body, d.edited, d.params FROM delivery d WHERE d.id = ?"
+    else:
+        query = "SELECT m.body, m.edited, NULL FROM message m WHERE m.id = ?"
+    sent, edited, packed = db.execute(query, (item.row,)).fetchone()
+    params = read_params(packed)
+    trace = unpack_values(whole.trace or None)
+    tries = attempts(db, item.row) if item.kind == "delivery" else ()
+    errors = tuple(trace.get("errors", ()))
+    last = tries[-1] if tries else None
+    return DeadLetterRecord(
+        letter=item,
+        journey=whole,
+        original=_body(db, whole.body_id),
+        sent=_body(db, sent, params.media),
+        edited=_body(db, edited, params.media),
+        step=trace.get("step", ""),
+        kind=last.kind if last else "",
+        code=last.code if last else str(errors[0].get("code", "")) if errors else "",
+        place=last.place if last else str(errors[0].get("place", "")) if errors else "",
+        errors=errors,
+        attempts=tries,
+        values=dict(params.values),
+    )
+
+
+def _body(db: sqlite3.Connection, number: int | None, media: str | None = None) -> DeadLetterBody | None:
+    """A stored body. `media` is the delivery's own media type, where it shares the bytes with its message."""
+    if number is None:
+        return None
+    row = db.execute(f"SELECT id, {body_table.content()}, size, media FROM body b WHERE id = ?", (number,)).fetchone()
+    return None if row is None else DeadLetterBody(row[0], row[1], row[2], row[3], media or row[4])
+
+
+def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, int]]:
+    """Route, target, state and number of the dead and parked deliveries."""
+    return db.execute(
+        "SELECT route, target, state, sum(n) FROM held_group WHERE target <> '' GROUP BY 1, 2, 3"
+    ).fetchall()

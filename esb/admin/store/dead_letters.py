@@ -1,0 +1,333 @@
+"""Actions of an operator on dead letters: release, send again, edit, discard.
+
+Functions of one transaction. Each writes the log of actions, and a reopened message is corrected in the accounting.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+from esb.admin.store.message_queries import delivery_id
+from esb.engine.staged.store.continuation import plan_again
+from esb.engine.store.journal_chain import append_record
+from esb.engine.store.outbox import lifecycle, ordering
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import (
+    ENDED_IN_PLANNING,
+    HELD_STATES,
+    RELEASED_NOTE,
+    Draft,
+    Row,
+    add_body,
+    fingerprint,
+)
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR, NewBody
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.errors import StoreError
+
+IMMEDIATE_DELIVERIES = 500
+"""Deliveries of one release or replay that are due at once; the others follow at DELIVERIES_PER_S."""
+DELIVERIES_PER_S = 100.0
+"""Deliveries a second after the first ones."""
+
+NO_TARGET = "no-target: the configuration had no target with this name"
+_POISONED = "poison: the process died {n} times during the delivery"
+
+_FOUND = """SELECT d.message, d.state, d.target, d.order_key, d.line, d.size, d.expires, m.accepted_at, d.nr, d.body,
+d.edited, d.params, m.uid, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_AGAIN = f"""UPDATE delivery SET state = 'due', due = ?, seq = ?, line = ?, attempts = 0, crashes = 0, error = '',
+note = '{RELEASED_NOTE}', fingerprint = NULL, ended_at = NULL, since = ?, expires = ? WHERE id = ?"""
+_COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, note = '' WHERE id = ? AND state = 'due'
+RETURNING id, crashes, batch, target"""
+_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ? WHERE +state = 'due' AND id IN (
+SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
+AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?)"""
+_NAMED = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited)
+UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, edited) LIMIT 1"""
+_ROUND = """INSERT INTO delivery (id, message, target, nr, round, state, due, order_key, seq, line, body, edited, size,
+params, since) VALUES (?, ?, ?, ?, ?, 'due', ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+
+
+class OperatorAction(Struct, frozen=True, kw_only=True):
+    """An action with its actor and its reason. `ahead` is the number of items that the same action has changed before:
+    the due times go on from there."""
+
+    what: str
+    actor: str = ""
+    why: str = ""
+    ahead: int = 0
+
+
+class ActionResult(Struct, frozen=True):
+    """How many things an action changed; the targets that have rows due because of it, and whether messages wait for
+    their planning."""
+
+    count: int = 0
+    targets: frozenset[str] = frozenset()
+    staged: bool = False
+
+    def __add__(self, other: ActionResult) -> ActionResult:
+        return ActionResult(self.count + other.count, self.targets | other.targets, self.staged or other.staged)
+
+
+def _paced_due(now: float, place: int) -> float:
+    """The due time of the n-th delivery of one action: a hundred thousand released deliveries must not
+    delay new ones."""
+    return now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
+
+
+def log_action(transaction: Transaction, act: OperatorAction, thing: str) -> None:
+    """Writes an entry into the log of actions."""
+    append_record(transaction, transaction.now, act.actor, act.what, thing, act.why)
+
+
+def _delivery_id(found: Row) -> str:
+    """The id of a delivery that was read."""
+    return delivery_id(found[12], found[2], found[8], found[13])
+
+
+def release_deliveries(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    """Makes dead or parked deliveries due again. They keep their ids, so that the target still recognises repeats."""
+    count = 0
+    targets: set[str] = set()
+    for number in rows:
+        found = transaction.db.execute(_FOUND, (number,)).fetchone()
+        if found is None or found[1] not in ("dead", "parked"):
+            continue
+        count += 1
+        targets.add(found[2])
+        _release(transaction, number, found, _paced_due(transaction.now, act.ahead + count))
+        log_action(transaction, act, f"delivery {_delivery_id(found)}")
+    return ActionResult(count, frozenset(targets))
+
+
+def _release(transaction: Transaction, number: int, found: Row, at: float) -> None:
+    message, state, target, key, line, size, expires, accepted_at = found[:8]
+    seq = None
+    head = True
+    if key is not None:
+        # A row that is still in its line keeps its place; one that was skipped goes last.
+        place = transaction.db.execute("SELECT seq FROM delivery WHERE id = ?", (number,)).fetchone()[0]
+        seq = place if line is not None else ordering.next_place(transaction, target, key)
+        head = ordering.is_head(transaction.db, number, target, key)
+    expires_at = None if expires is not None and expires <= transaction.now else expires
+    due = at if head else None
+    given = (due, seq, None if key is None else ordering.IN_LINE, transaction.now, expires_at, number)
+    transaction.db.execute(_AGAIN, given)
+    transaction.entries.change_state(target, accepted_at, size, state, "due")
+    lifecycle.reopen_message(transaction, message)
+
+
+def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    """Sends delivered deliveries once more, as a new round with an id of its own (`.rN`); an ordered one goes last."""
+    count = 0
+    targets: set[str] = set()
+    for number in rows:
+        found = transaction.db.execute(_FOUND, (number,)).fetchone()
+        if found is None or found[1] != "delivered" or found[8] >= FIRST_REQUEST_NR:
+            continue  # no message waits for the answer to this request any more
+        message, _, target, key, _, size, _, accepted_at, nr, body, edited, params = found[:12]
+        if not _has_body(transaction.db, edited or body):
+            raise StoreError(f"the body of delivery {_delivery_id(found)} is deleted")
+        last = transaction.db.execute(
+            "SELECT max(round) FROM delivery WHERE message = ? AND target = ? AND nr = ?", (message, target, nr)
+        ).fetchone()[0]
+        new = transaction.numbers.next_delivery()
+        head = key is None or ordering.is_head(transaction.db, new, target, key)
+        place, line = (None, None) if key is None else (ordering.next_place(transaction, target, key), ordering.IN_LINE)
+        due = _paced_due(transaction.now, act.ahead + count) if head else None
+        given = (
+            new,
+            message,
+            target,
+            nr,
+            last + 1,
+            due,
+            key,
+            place,
+            line,
+            body,
+            edited,
+            size,
+            params,
+            transaction.now,
+        )
+        transaction.db.execute(_ROUND, given)
+        transaction.last_rows = (transaction.last_rows[0], max(transaction.last_rows[1], new))
+        transaction.entries.add_delivery(target, accepted_at, "planned")
+        transaction.entries.add_waiting(target, 1, size)
+        lifecycle.reopen_message(transaction, message)
+        log_action(transaction, act, f"delivery {_delivery_id(found)}")
+        count += 1
+        targets.add(target)
+    return ActionResult(count, frozenset(targets))
+
+
+def _has_body(db: sqlite3.Connection, body: int | None) -> bool:
+    return db.execute("SELECT 1 FROM body WHERE id = ?", (body,)).fetchone() is not None
+
+
+def release_messages(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    """Plans messages again that ended in planning, with the current configuration."""
+    count = 0
+    for number in rows:
+        found = transaction.db.execute(
+            "SELECT route, accepted_at, state, coalesce(edited, body), uid FROM message"
+            f" WHERE id = ? AND {ENDED_IN_PLANNING}",
+            (number,),
+        ).fetchone()
+        if found is None or found[2] not in HELD_STATES:
+            continue
+        route, accepted_at, state, body, uid = found
+        if body is None:
+            raise StoreError(f"the body of message {uid} is deleted")
+        plan_again(transaction.db, number)
+        transaction.entries.add_message(route, accepted_at, state, -1)
+        log_action(transaction, act, f"message {uid}")
+        count += 1
+    return ActionResult(count, staged=count > 0)
+
+
+def edit_delivery(transaction: Transaction, number: int, body: NewBody, act: OperatorAction) -> ActionResult:
+    """Replaces the body of a held delivery; the planned one is kept beside it."""
+    found = transaction.db.execute(_FOUND, (number,)).fetchone()
+    if found is None or found[1] not in ("dead", "parked"):
+        name = f"delivery {number}" if found is None else _delivery_id(found)
+        raise StoreError(f"{name} is neither dead nor parked, so it cannot be edited")
+    place = _add_body(transaction, body)
+    transaction.db.execute("UPDATE delivery SET edited = ?, size = ? WHERE id = ?", (place, body.size, number))
+    _delete_edit(transaction, found[10], found[0])
+    if found[1] in WAITING_STATES:
+        transaction.entries.add_waiting(found[2], 0, body.size - found[5])
+    log_action(transaction, act, f"delivery {_delivery_id(found)}")
+    return ActionResult(1)
+
+
+def edit_message(transaction: Transaction, number: int, body: NewBody, act: OperatorAction) -> ActionResult:
+    """Replaces the body of a held message; the original is kept."""
+    found = transaction.db.execute("SELECT state, edited, uid FROM message WHERE id = ?", (number,)).fetchone()
+    if found is None or found[0] not in HELD_STATES:
+        raise StoreError(f"message {number} is neither parked nor quarantined, so it cannot be edited")
+    place = _add_body(transaction, body)
+    transaction.db.execute("UPDATE message SET edited = ? WHERE id = ?", (place, number))
+    _delete_edit(transaction, found[1], number)
+    log_action(transaction, act, f"message {found[2]}")
+    return ActionResult(1)
+
+
+def _add_body(transaction: Transaction, body: NewBody) -> int:
+    draft = Draft(None, None)
+    place = add_body(draft, body, transaction.numbers)
+    transaction.insert([draft])
+    return place
+
+
+def _delete_edit(transaction: Transaction, body: int | None, message: int) -> None:
+    """Deletes an earlier edited body, unless something of its message was planned or sent with it."""
+    if body is None or transaction.db.execute(_NAMED, {"body": body, "message": message}).fetchone() is not None:
+        return
+    file = transaction.db.execute("SELECT file FROM body WHERE id = ?", (body,)).fetchone()
+    if file is not None and file[0] is not None:
+        transaction.removed_files.append(file[0])
+    transaction.db.execute("DELETE FROM body WHERE id = ?", (body,))
+
+
+def discard_deliveries(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    """Ends held deliveries as dropped, with the given reason; the next one of an order key is released."""
+    count = 0
+    targets: set[str] = set()
+    for number in rows:
+        found = transaction.db.execute(_FOUND, (number,)).fetchone()
+        if found is None or found[1] not in ("dead", "parked"):
+            continue
+        message, state, target, key, line, size, _, accepted_at = found[:8]
+        transaction.db.execute(
+            "UPDATE delivery SET state = 'dropped', due = NULL, error = ?, fingerprint = NULL, ended_at = ?"
+            " WHERE id = ?",
+            (f"discarded: {act.why}", transaction.now, number),
+        )
+        transaction.entries.change_state(target, accepted_at, size, state, "dropped")
+        targets |= {
+            row.target for row in (ordering.leave_line(transaction, number, target, key) if line is not None else ())
+        }
+        lifecycle.reopen_message(transaction, message)
+        log_action(transaction, act, f"delivery {_delivery_id(found)}")
+        count += 1
+    return ActionResult(count, frozenset(targets))
+
+
+def discard_messages(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    """Ends held messages as dropped, with the given reason."""
+    count = 0
+    for number in rows:
+        found = transaction.db.execute(
+            f"SELECT route, accepted_at, state, uid FROM message WHERE id = ? AND {ENDED_IN_PLANNING}", (number,)
+        ).fetchone()
+        if found is None or found[2] not in HELD_STATES:
+            continue
+        route, accepted_at, state, uid = found
+        transaction.db.execute(
+            "UPDATE message SET state = 'dropped', reason = ?, fingerprint = NULL, closed_at = ? WHERE id = ?",
+            (f"discarded: {act.why}", transaction.now, number),
+        )
+        transaction.entries.add_message(route, accepted_at, state, -1)
+        transaction.entries.add_message(route, accepted_at, "dropped")
+        log_action(transaction, act, f"message {uid}")
+        count += 1
+    return ActionResult(count)
+
+
+def retry_now(
+    transaction: Transaction, target: str, limit: int, act: OperatorAction = OperatorAction(what="now")
+) -> int:
+    """Makes waiting retries of a target due now; returns how many, `limit` at most."""
+    rows = transaction.db.execute(
+        "UPDATE delivery SET due = ? WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"
+        " AND due IS NOT NULL AND due > ? ORDER BY due LIMIT ?)",
+        (transaction.now, target, transaction.now, limit),
+    )
+    log_action(transaction, act, f"target {target}")
+    return rows.rowcount
+
+
+def park_without_target(transaction: Transaction, target: str, limit: int) -> int:
+    """Parks the rows of a target that no longer exists; returns how many, `limit` at most."""
+    cells = "state = 'parked', due = NULL, error = ?, fingerprint = ?"
+    given = (NO_TARGET, fingerprint(NO_TARGET), target, limit)
+    found = transaction.db.execute(
+        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"
+        " AND due IS NOT NULL LIMIT ?)",
+        given,
+    )
+    followers = transaction.db.execute(
+        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND line IS NOT NULL"
+        " AND state = 'due' LIMIT ?)",
+        given,
+    )
+    return found.rowcount + followers.rowcount
+
+
+def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: Iterable[tuple[str, str]]) -> int:
+    """Counts a crash for everything that was in progress when the process died; returns how many deliveries are parked
+    for it now. A batch is parked whole, also when its members have different counts: the rest would get another id."""
+    counted = [row for number in deliveries for row in transaction.db.execute(_COUNT_CRASH, (number,)).fetchall()]
+    parked = 0
+    for number, crashes, batch, target in counted:
+        if crashes >= MAX_CRASHES:
+            reason = _POISONED.format(n=crashes)
+            parked += transaction.db.execute(_PARK, (reason, fingerprint(reason), number, batch, target)).rowcount
+    transaction.db.executemany(
+        "INSERT INTO crash (kind, key, n, at) VALUES (?, ?, 1, ?)"
+        " ON CONFLICT (kind, key) DO UPDATE SET n = n + 1, at = excluded.at",
+        [(kind, key, transaction.now) for kind, key in others],
+    )
+    return parked
+
+
+def forget_crashes(transaction: Transaction, kind: str, key: str) -> None:
+    """Deletes the crash count of one thing."""
+    transaction.db.execute("DELETE FROM crash WHERE kind = ? AND key = ?", (kind, key))

@@ -1,0 +1,62 @@
+"""Writes to the journal of a store that no bus has open. Opening the store would also start it: a restored copy would
+get its generation, and a jump of the clock would be forgotten."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.encryption import key_records
+from esb.engine.store.encryption.sealing import SealingConnection, connection_class
+from esb.engine.store.journal_chain import is_chained
+from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    as_store_error,
+    check_header,
+    connect_read_only,
+    find_store_cipher,
+    lock_folder,
+)
+from esb.errors import StoreError
+
+
+def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
+    """Commits the record. Raises StoreError, also for a store of an earlier release, which stays as it is."""
+    file = folder / DATABASE_NAME
+    check_header(file)
+    cipher, cause = find_store_cipher(folder)
+    connect = partial(sqlite3.connect, file, isolation_level=None, factory=connection_class(cipher))
+    try:
+        with lock_folder(folder), closing(connect()) as db:
+            migrations.check_version(db, file)
+            if migrations.needs_migration(db):
+                raise StoreError("the store is of an earlier release")
+            key_records.unlock(db, cipher, file, cause)
+            if isinstance(db, SealingConnection):
+                db.cipher = db.indexer  # a new key of the configuration counts only after a start
+            db.execute("BEGIN IMMEDIATE")
+            log_action(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now), action, object)
+            db.execute("COMMIT")
+    except sqlite3.Error as error:
+        raise as_store_error(error, file) from error
+
+
+def chain_offline(folder: Path) -> None:
+    """Migrates the store of an earlier release, which gives its records their hashes. Raises StoreError."""
+    file = folder / DATABASE_NAME
+    check_header(file)
+    try:
+        with closing(connect_read_only(file)) as db:
+            if is_chained(db):
+                return
+        with lock_folder(folder), closing(sqlite3.connect(file, isolation_level=None)) as db:
+            migrations.check_version(db, file)
+            migrations.migrate(db)
+    except sqlite3.Error as error:
+        raise as_store_error(error, file) from error

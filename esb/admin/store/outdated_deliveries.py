@@ -1,0 +1,150 @@
+"""Waiting deliveries that another configuration may have planned, and the conflicts of their new outputs."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.admin.store.message_queries import delivery_id, find_delivery, last_action_times
+from esb.admin.store.replay import UNSENT, EncodedOutput
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox import ordering
+from esb.engine.store.outbox.rows import fingerprint
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR, is_slip
+
+SCANNED_ROWS: Final = 20_000
+"""Waiting deliveries that one query reads."""
+
+Conflict = Literal["unwanted", "unclear", "overtaken", "blocked"]
+"""unwanted: no target takes the place of the old one. unclear: old and new deliveries do not match one to one, so that
+a target could get the content twice. overtaken: the new target has a later message with the same order key.
+blocked: the first delivery of its order key is dead, and its replay would reach the new target later."""
+
+_WAITING = """SELECT id FROM (
+SELECT id FROM delivery INDEXED BY delivery_due WHERE target = :target AND state = 'due' AND due IS NOT NULL
+UNION ALL SELECT id FROM delivery INDEXED BY delivery_line
+WHERE target = :target AND line IS NOT NULL AND state = 'due' AND due IS NULL
+UNION ALL SELECT id FROM delivery INDEXED BY delivery_forwarded WHERE target = :target AND state = 'forwarded'
+UNION ALL SELECT id FROM delivery INDEXED BY delivery_held
+WHERE target = :target AND state IN ('dead', 'parked') AND state = 'parked'
+) WHERE id > :after ORDER BY +id LIMIT :limit"""
+_CANDIDATES = f"""SELECT d.id, m.uid, d.nr, d.round, d.state, {UNSENT}, d.edited, d.size + coalesce(b.size, 0), m.route,
+m.table_hash, m.made, coalesce(p.made, 'source'), d.order_key FROM delivery d JOIN message m ON m.id = d.message
+LEFT JOIN message p ON p.id = m.parent LEFT JOIN body b ON b.id = m.body
+WHERE d.id IN (SELECT value FROM json_each(:rows)) AND d.nr < {FIRST_REQUEST_NR} AND (d.edited IS NOT NULL
+OR m.accepted_at < :started OR m.table_hash NOT IN (SELECT value FROM json_each(:current))
+OR EXISTS (SELECT 1 FROM delivery s WHERE s.message = d.message AND s.state = 'superseded'))
+ORDER BY d.id LIMIT :limit"""
+_SIBLINGS = f"""SELECT DISTINCT target, nr FROM delivery WHERE message = ? AND nr < {FIRST_REQUEST_NR}
+AND state <> 'superseded'"""
+_LATEST = """SELECT target, order_key, max(message) FROM delivery WHERE message > ? AND state <> 'superseded'
+AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
+_PARK = f"""UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ?
+WHERE id = ? AND state = 'due' AND {UNSENT} RETURNING id, target, order_key"""
+_UNFINISHED = """SELECT uid, count(*) OVER () FROM (
+SELECT uid, route, table_hash FROM message INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
+UNION SELECT m.uid, s.route, s.table_hash FROM state s CROSS JOIN item i ON i.round = s.round AND i.step = s.step
+CROSS JOIN message m ON m.id = i.message WHERE s.held > 0
+) WHERE route IN (SELECT value FROM json_each(?)) AND table_hash NOT IN (SELECT value FROM json_each(?)) LIMIT ?"""
+
+
+class Candidate(Struct, frozen=True):
+    """A waiting delivery. `size` includes the body of its message; `made` is the origin of that message."""
+
+    id: str
+    row: int
+    uid: str
+    nr: int
+    round: int
+    state: str
+    is_unsent: bool
+    edited: int | None
+    size: int
+    route: str
+    config_hash: str
+    made: str
+    parent_made: str
+    order_key: str | None
+
+
+def read_candidates(
+    db: sqlite3.Connection, target: str, after: int, limit: int, current: Sequence[str], started: float
+) -> tuple[list[Candidate], int | None]:
+    """The next deliveries behind the row `after`, and the row to continue from; None at the end. Deliveries that a
+    `current` configuration has planned since the bus `started` are left out: a start may bring other plugins."""
+    rows = [row for (row,) in db.execute(_WAITING, {"target": target, "after": after, "limit": SCANNED_ROWS})]
+    given = {"rows": json.dumps(rows), "current": json.dumps(current), "started": started, "limit": limit}
+    found = [Candidate(delivery_id(row[1], target, *row[2:4]), *row) for row in db.execute(_CANDIDATES, given)]
+    if len(found) == limit:
+        return found, found[-1].row
+    return found, rows[-1] if len(rows) == SCANNED_ROWS else None
+
+
+def read_unfinished(
+    db: sqlite3.Connection, routes: Iterable[str], current: Sequence[str], limit: int
+) -> tuple[list[str], int]:
+    """Some ids and the number of messages in these routes that an earlier configuration still plans or gathers."""
+    rows = db.execute(_UNFINISHED, (json.dumps(list(routes)), json.dumps([*current, ""]), limit)).fetchall()
+    return [uid for uid, _ in rows], rows[0][1] if rows else 0
+
+
+def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:
+    """The deliveries among these whose body a person has edited."""
+    edits = last_action_times(db, "edit", [f"delivery {name}" for name in names])
+    return {thing.removeprefix("delivery ") for thing in edits}
+
+
+def find_conflicts(db: sqlite3.Connection, wanted: Mapping[str, Sequence[EncodedOutput]]) -> dict[str, Conflict]:
+    """The deliveries, by id, that these outputs must not replace."""
+    query = "SELECT message, target, nr, order_key FROM delivery WHERE id = ?"
+    rows = {name: row for name in wanted if (row := db.execute(query, (find_delivery(db, name),)).fetchone())}
+    keys = [item.order_key for name in rows for item in wanted[name] if item.target and item.order_key is not None]
+    keys = [form for key in keys for form in cipher_of(db).index_forms(key)]
+    later = db.execute(_LATEST, (min(row[0] for row in rows.values()), json.dumps(keys))).fetchall() if keys else ()
+    latest = {(target, key): message for target, key, message in sorted(later)}
+    return {name: found for name, row in rows.items() if (found := _find_conflict(db, row, wanted[name], latest))}
+
+
+def _find_conflict(
+    db: sqlite3.Connection,
+    row: tuple[int, str, int, str | None],
+    outputs: Sequence[EncodedOutput],
+    latest: Mapping[tuple[str, str | None], int],
+) -> Conflict | None:
+    message, target, nr, key = row
+    before = set(db.execute(_SIBLINGS, (message,)).fetchall())
+    if outputs and not outputs[0].target:
+        return None if outputs[0].siblings in (None, sum(name == target for name, _ in before)) else "unclear"
+    added = [item for item in outputs if (item.target, item.nr) not in before]
+    if not added:
+        return "unwanted"
+    removed = before - {(item.target, item.nr) for item in outputs}
+    is_renumbered = not {name for name, _ in before}.isdisjoint(item.target for item in added)
+    is_on_slip = any(is_slip(name) for name in (key, *(item.order_key for item in added)) if name)
+    (children,) = db.execute("SELECT count(*) FROM message WHERE parent = ?", (message,)).fetchone()
+    if removed != {(target, nr)} or is_renumbered or is_on_slip or outputs[0].handed_over > children:
+        return "unclear"
+    if any(latest.get((item.target, item.order_key), 0) > message for item in added):
+        return "overtaken"
+    head = None if key is None else ordering.read_head(db, target, key)
+    return "blocked" if head and head[1] == "dead" and any(item.order_key is not None for item in added) else None
+
+
+def park_unsent(transaction: Transaction, reasons: Mapping[str, str], act: OperatorAction, *, skips: bool) -> list[str]:
+    """Parks due deliveries, each with its reason, unless they may have been sent. Returns the ids of the parked.
+    With `skips` later deliveries of their order keys go on."""
+    parked = []
+    for name, reason in reasons.items():
+        given = (reason, fingerprint(reason), find_delivery(transaction.db, name))
+        for row, target, key in transaction.db.execute(_PARK, given).fetchall():
+            if skips and key is not None and not is_slip(key):
+                ordering.leave_line(transaction, row, target, key)
+            log_action(transaction, act, f"delivery {name}")
+            parked.append(name)
+    return parked

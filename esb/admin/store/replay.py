@@ -1,0 +1,234 @@
+"""Replay: sends deliveries again with the output of another configuration.
+
+A failed delivery keeps its id, a delivered one gets a new round. One that still waits gets the new output in its place.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import OperatorAction, log_action, release_deliveries, resend
+from esb.admin.store.message_queries import DeliveryRow, deliveries, delivery_id, find_delivery, list_routes
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox import lifecycle, ordering
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.engine_queries import stored_messages
+from esb.engine.store.outbox.rows import DeliveryParams, Draft, add_body, add_deliveries, pack
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR, NewBody, NewDelivery
+from esb.engine.store.sqlite.body_file import BodyFile
+
+_ROW = "SELECT message, target, nr, state, size FROM delivery WHERE id = ?"
+_NAME = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
+_ROUNDS = "SELECT id, state FROM delivery WHERE message = ? AND target = ? AND nr = ? ORDER BY round"
+_ENDED = """UPDATE delivery SET state = 'superseded', due = NULL, error = ?, fingerprint = NULL, ended_at = ?
+WHERE id = ?"""
+_KNOWN = f"""SELECT target, nr, CASE WHEN state = 'superseded' AND {opened("error")} LIKE 'replayed to %' THEN id END
+FROM delivery WHERE message = ? AND round = 0"""
+_REVIVE = """UPDATE delivery SET state = 'due', due = ?, since = ?, expires = ?, order_key = ?, seq = ?, line = ?,
+attempts = 0, error = '', batch = '', ended_at = NULL WHERE id = ?"""
+_OTHER = "UPDATE delivery SET edited = ?, size = ?, params = ? WHERE id = ?"
+_DELIVERED = """SELECT d.id FROM message m JOIN delivery d ON d.message = m.id
+WHERE d.state = 'delivered' AND d.nr < 1000
+AND (:route IS NULL OR m.route = :route) AND (:target IS NULL OR d.target = :target)
+AND (:routes IS NULL OR m.route IN (SELECT value FROM json_each(:routes)))
+AND (:table IS NULL OR substr(m.table_hash, 1, length(:table)) = :table)
+AND (:since IS NULL OR m.accepted_at >= :since) AND (:until IS NULL OR m.accepted_at < :until)
+AND NOT EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target AND r.nr = d.nr
+AND r.round > d.round) AND d.round <= :rounds ORDER BY m.id, d.id LIMIT :limit"""
+
+UNSENT = "maybe_sent = 0 AND crashes = 0"
+"""The delivery was never sent, or was refused: the target cannot know its id."""
+_WAITS = f"""SELECT id FROM delivery WHERE target = :target AND state = :state AND {UNSENT} AND round = 0
+AND nr < 1000 ORDER BY id LIMIT :limit"""
+_FREE = f"SELECT 1 FROM delivery WHERE id = ? AND state IN ('due', 'parked') AND {UNSENT} AND round = 0"
+
+
+class EncodedOutput(Struct, frozen=True, array_like=True):
+    """An output that the command line sends: a list of them in MessagePack, in base64. `siblings` counts the planned
+    deliveries of its message for the same target, `handed_over` the messages that are made for other routes."""
+
+    body: bytes
+    media: str = ""
+    params: DeliveryParams = DeliveryParams()
+    target: str = ""
+    nr: int = 1
+    order_key: str | None = None
+    due: float = 0.0
+    expires: float | None = None
+    siblings: int | None = None
+    handed_over: int = 0
+
+
+class Output(Struct, frozen=True):
+    """The content that replaces a delivery in a replay. `target` is set when it goes to another target: it is then a
+    new delivery, the `nr`-th of its message there."""
+
+    body: NewBody
+    params: DeliveryParams = DeliveryParams()
+    target: str = ""
+    nr: int = 1
+    order_key: str | None = None
+    due: float = 0.0
+    expires: float | None = None
+
+
+def read_delivered(
+    db: sqlite3.Connection, which: Selection, limit: int, *, first_time: bool = False, config_hash: str | None = None
+) -> Sequence[int]:
+    """Delivered deliveries, the oldest first: the last round of each, or only the deliveries with one round
+    (`first_time`). `config_hash`: only deliveries that this configuration planned, by the beginning of its hash."""
+    given = {name: getattr(which, name) for name in ("route", "target", "since", "until")}
+    given |= {"limit": limit, "rounds": 0 if first_time else 1_000_000, "table": config_hash}
+    given["routes"] = list_routes(which.routes)
+    if not which.ids:
+        return [row for (row,) in db.execute(_DELIVERED, given).fetchall()]
+    named = {row.row for row in read_deliveries(db, which.ids)}
+    return [row for (row,) in db.execute(_DELIVERED, given | {"limit": -1}) if row in named][:limit]
+
+
+def read_unsent(db: sqlite3.Connection, target: str, limit: int) -> Sequence[int]:
+    """Deliveries that wait for a target and were never sent, or were refused; the oldest first. Deliveries that the
+    broker has are left out."""
+    found = [
+        row
+        for state in ("due", "parked")
+        for (row,) in db.execute(_WAITS, {"target": target, "state": state, "limit": limit})
+    ]
+    return sorted(found)[:limit]
+
+
+def read_deliveries(db: sqlite3.Connection, names: Iterable[str]) -> list[DeliveryRow]:
+    """The rows of these deliveries; unknown ids are left out."""
+    numbers = [number for name in names if (number := find_delivery(db, name)) is not None]
+    return [found for number in numbers for found in deliveries(db, after=number - 1, limit=1)]
+
+
+def resend_outputs(
+    transaction: Transaction, wanted: Mapping[str, Sequence[Output]], act: OperatorAction
+) -> dict[str, str]:
+    """Sends each delivery once more, as it is or with the given outputs; returns its ids now, separated by spaces.
+
+    A dead one is left as it is, and is not in the result, when the target has it by now, or others have all that it
+    would be.
+    """
+    found: dict[str, str] = {}
+    for name, outputs in wanted.items():
+        number = find_delivery(transaction.db, name)
+        if number is not None and outputs and outputs[0].target:
+            is_held = transaction.db.execute(_ROW, (number,)).fetchone()[3] in ("dead", "parked")
+            if is_held and (names := _redirect(transaction, number, outputs, act)):
+                found[name] = " ".join(names)
+            continue
+        number = None if number is None else _prepare_row(transaction, number, act)
+        if number is None:
+            continue
+        for output in outputs[:1]:
+            _replace_output(transaction, number, output)
+        release_deliveries(transaction, [number], act)
+        found[name] = delivery_id(*transaction.db.execute(_NAME, (number,)).fetchone())
+    return found
+
+
+def replace_outputs(
+    transaction: Transaction, wanted: Mapping[str, Sequence[Output]], act: OperatorAction
+) -> dict[str, str]:
+    """Replaces the outputs of waiting deliveries: each keeps its place and its id, and a parked one stays parked.
+
+    Returns the ids now, separated by spaces. A delivery that may have been sent by now is left alone, and is not in the
+    result.
+    """
+    found: dict[str, str] = {}
+    for name, outputs in wanted.items():
+        number = find_delivery(transaction.db, name)
+        if number is None or transaction.db.execute(_FREE, (number,)).fetchone() is None:
+            continue
+        if outputs[0].target:
+            if names := _redirect(transaction, number, outputs, act):
+                found[name] = " ".join(names)
+            continue
+        _replace_output(transaction, number, outputs[0])
+        log_action(transaction, act, f"delivery {name}")
+        found[name] = name
+    return found
+
+
+def _prepare_row(transaction: Transaction, number: int, act: OperatorAction) -> int | None:
+    """The row to send: the failed one, or a new round of a delivered one."""
+    message, target, nr, state, _ = transaction.db.execute(_ROW, (number,)).fetchone()
+    if state == "delivered" and nr >= FIRST_REQUEST_NR:
+        return None
+    if state == "delivered":
+        resend(transaction, [number], act)
+    rounds = transaction.db.execute(_ROUNDS, (message, target, nr)).fetchall()
+    if state == "delivered":
+        return int(rounds[-1][0])
+    has_it = any(state == "delivered" for _, state in rounds)
+    return number if state in ("dead", "parked") and not has_it else None
+
+
+def _replace_output(transaction: Transaction, number: int, output: Output) -> None:
+    """Replaces the bytes and parameters of a delivery; the planned ones are kept beside them."""
+    _, target, _, state, size = transaction.db.execute(_ROW, (number,)).fetchone()
+    draft = Draft(None, None)
+    place = add_body(draft, output.body, transaction.numbers)
+    transaction.insert([draft])
+    params = None if output.params == DeliveryParams() else pack(output.params)
+    transaction.db.execute(_OTHER, (place, output.body.size, params, number))
+    if state in WAITING_STATES:
+        transaction.entries.add_waiting(target, 0, output.body.size - size)
+
+
+def _redirect(transaction: Transaction, number: int, outputs: Sequence[Output], act: OperatorAction) -> list[str]:
+    """Sends a delivery's message to other targets instead, except targets that have it or will get it."""
+    row, target, _, state, size = transaction.db.execute(_ROW, (number,)).fetchone()
+    known = {(name, nr): left for name, nr, left in transaction.db.execute(_KNOWN, (row,)).fetchall()}
+    outputs = [
+        replace(item, due=max(item.due, transaction.now), expires=item.expires if state == "due" else None)
+        for item in outputs
+        if known.get((item.target, item.nr), True)
+    ]
+    made = [
+        NewDelivery(
+            target=item.target, nr=item.nr, body=item.body, due=item.due, order_key=item.order_key,
+            values=item.params.values, headers=item.params.headers, media=item.body.media, head=item.params.head,
+            expires=item.expires,
+        )
+        for item in outputs
+        if (item.target, item.nr) not in known
+    ]  # fmt: skip
+    if not outputs:
+        return []
+    (message,) = stored_messages(transaction.db, [row], lambda name: BodyFile(Path(), name))  # no body is read
+    draft = Draft(None, None)
+    add_deliveries(draft, message, made, row, 0, NewBody(), transaction.numbers, transaction.now)
+    ordering.assign_places(transaction.db, [draft])
+    transaction.insert([draft], {row: message.accepted_at})
+    for item in outputs:
+        if earlier := known.get((item.target, item.nr)):
+            _revive(transaction, earlier, item, message.accepted_at)
+    key, line = transaction.db.execute("SELECT order_key, line FROM delivery WHERE id = ?", (number,)).fetchone()
+    reason = f"replayed to {', '.join(item.target for item in outputs)}"
+    transaction.db.execute(_ENDED, (reason, transaction.now, number))
+    transaction.entries.change_state(target, message.accepted_at, size, state, "superseded")
+    if line is not None:
+        ordering.leave_line(transaction, number, target, key)
+    lifecycle.reopen_message(transaction, row)
+    log_action(transaction, act, f"delivery {delivery_id(*transaction.db.execute(_NAME, (number,)).fetchone())}")
+    return [delivery_id(message.uid, item.target, item.nr, 0) for item in outputs]
+
+
+def _revive(transaction: Transaction, number: int, output: Output, accepted_at: float) -> None:
+    """Makes a delivery due again that was redirected before: its message returns to this target."""
+    target, key = output.target, output.order_key
+    _replace_output(transaction, number, output)
+    due = output.due if key is None or ordering.is_head(transaction.db, number, target, key) else None
+    place = (None, None) if key is None else (ordering.next_place(transaction, target, key), ordering.IN_LINE)
+    transaction.db.execute(_REVIVE, (due, output.due, output.expires, key, *place, number))
+    transaction.entries.change_state(target, accepted_at, output.body.size, "superseded", "due")

@@ -1,0 +1,64 @@
+"""Admin queries on waiting work: deliveries that are due or in the broker, messages whose planning is not finished, and
+the last responses of targets. Never writes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+from esb.admin.store import message_queries
+from esb.admin.store.message_queries import AttemptRow, DeliveryRow, MessageRow, delivery_id
+from esb.engine.store.outbox import ordering
+
+
+def open_deliveries(
+    db: sqlite3.Connection,
+    *,
+    target: str | None = None,
+    route: str | None = None,
+    routes: Sequence[str] | None = None,
+    limit: int = 100,
+) -> list[DeliveryRow]:
+    """Deliveries that are due or in the broker, the oldest first, each with its attempts."""
+    found = [
+        row
+        for state in ("due", "forwarded")
+        for row in message_queries.deliveries(
+            db, state=state, target=target, route=route, routes=routes, limit=limit, with_attempts=True
+        )
+    ]
+    return sorted(found, key=lambda row: row.row)[:limit]
+
+
+def unplanned_messages(
+    db: sqlite3.Connection, *, route: str | None = None, routes: Sequence[str] | None = None, limit: int = 100
+) -> list[MessageRow]:
+    """Messages that have no deliveries yet, or not all, the oldest first."""
+    terms = "m.stage <> '' AND m.route = coalesce(:route, m.route)"
+    terms += "" if routes is None else f" AND {message_queries.IN_ROUTES}"
+    given = {"route": route, "routes": message_queries.list_routes(routes), "limit": limit}
+    rows = db.execute(f"{message_queries.MESSAGE} WHERE {terms} ORDER BY m.id LIMIT :limit", given)
+    return [message_queries.message_row(row) for row in rows.fetchall()]
+
+
+def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, str] | None:
+    """The id and the state of the delivery that an order key waits for."""
+    head = ordering.read_head(db, target, key)
+    row = db.execute(
+        "SELECT m.uid, d.target, d.nr, d.round, d.state FROM delivery d JOIN message m ON m.id = d.message"
+        " WHERE d.id = ?",
+        (None if head is None else head[0],),
+    ).fetchone()
+    return None if row is None else (delivery_id(*row[:4]), row[4])
+
+
+def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]:
+    """For each target: how many deliveries have failed and are retried, and the last attempt of the newest."""
+    rows = db.execute(
+        "SELECT target, n, (SELECT max(id) FROM delivery INDEXED BY delivery_tried"
+        " WHERE state = 'due' AND attempts > 0 AND target = r.target) FROM retrying r WHERE n > 0"
+    )
+    return {
+        target: (count, next(iter(message_queries.attempts(db, newest)[::-1]), None))
+        for target, count, newest in rows.fetchall()
+    }

@@ -1,0 +1,1 @@
+"""`[auth.NAME]`: logins for requests in both directions. Begin with `auths.py`."""

@@ -1,0 +1,347 @@
+"""Logins of `[auth.NAME]`: headers for our requests to other systems, and checks of callers of our own endpoints."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import logging
+import re
+import secrets as randomness
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+from msgspec.structs import replace
+
+from esb.auth.oauth2 import Tokens
+from esb.clock import Clock, SystemClock
+from esb.config.key_files import ApiKey, parse_expiry, read_key_lines
+from esb.config.locations import bus_data_folder
+from esb.config.model import AuthSpec
+from esb.config.sealed_files import TOKENS_FOLDER
+from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
+from esb.network.callers.certificates import ClientCertificates
+from esb.network.callers.claims import ClaimRules
+from esb.network.callers.directory import Directory, DirectorySettings
+from esb.network.callers.introspection import Introspection
+from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
+from esb.network.callers.openid import OpenIdClient, OpenIdSettings
+from esb.network.callers.passwords import Passwords
+from esb.network.callers.plugin_check import PluginCheck
+from esb.network.callers.provider import Outage, ProviderEndpoint, Report
+from esb.plugin.callers import Authenticator, Caller, Credentials
+from esb.plugin.interfaces import Auth, PostForm
+
+log = logging.getLogger("esb.auth")
+
+_SENT_KEY: Final = re.compile(r"([A-Za-z0-9_-]{1,64})\.([A-Za-z0-9_-]{16,256})")
+_UNKNOWN_KEY_SHA256: Final = hashlib.sha256(b"nobody has this key").hexdigest()
+_BEARER: Final = {"bearer": {"type": "http", "scheme": "bearer"}}
+_SECURITY_SCHEMES: Final[Mapping[str, Mapping[str, Mapping[str, Any]]]] = {
+    "api-key": {**_BEARER, "key": {"type": "apiKey", "in": "header", "name": "X-API-Key"}},
+    "users": {"basic": {"type": "http", "scheme": "basic"}},
+    "certificates": {"certificate": {"type": "mutualTLS"}},
+    "jwks": {"jwt": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}},
+    "introspection": _BEARER,
+    "ldap": {"basic": {"type": "http", "scheme": "basic"}},
+    "oidc": _BEARER,
+}
+
+
+class SecretReader(Protocol):
+    """Reads `secret:NAME` when it is used (esb.redaction.Secrets behind a Context)."""
+
+    def secret(self, reference: str, /) -> str: ...
+
+
+class _Login(Auth):
+    """Implements `Auth`; each subclass overrides the inbound or the outbound half."""
+
+    def __init__(self, spec: AuthSpec) -> None:
+        self._name = spec.name
+        self._kind = spec.kind
+
+    def set_token_client(self, post: PostForm, /) -> None:
+        """Does nothing: this login needs no token endpoint."""
+
+    async def headers(self) -> Mapping[str, str]:
+        raise Unauthorized(f"[auth.{self._name}] checks incoming requests; it cannot be used to log in", code="D432")
+
+    def invalidate_token(self) -> None:
+        """Does nothing: no token is cached."""
+
+    def caller(self, headers: Mapping[str, str], /) -> str:
+        raise Unauthorized(
+            f"[auth.{self._name}] is a login for other systems; it cannot check incoming requests", code="D432"
+        )
+
+    def security_schemes(self) -> Mapping[str, Mapping[str, Any]]:
+        return _SECURITY_SCHEMES.get(self._kind, {})
+
+
+def _resolve(secrets: SecretReader, name: str, value: str | None, key: str) -> str:
+    """A configured value; `secret:NAME` is replaced by the secret. A missing secret pauses the target."""
+    if value is None:
+        raise Unauthorized(f"[auth.{name}] has no {key}", code="D432")
+    if not value.startswith("secret:"):
+        return value
+    try:
+        return secrets.secret(value)
+    except SecretMissing as error:
+        raise Unauthorized(str(error), code="D432") from error
+
+
+class _OutboundLogin(_Login):
+    def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
+        super().__init__(spec)
+        self._resolve = partial(_resolve, secrets, spec.name)
+
+
+class StaticLogin(_OutboundLogin):
+    """The kinds bearer, basic and header: the headers are built from the secrets at each use."""
+
+    def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
+        super().__init__(spec, secrets)
+        self._spec = spec
+
+    async def headers(self) -> Mapping[str, str]:
+        spec = self._spec
+        if spec.kind == "bearer":
+            return {"Authorization": f"Bearer {self._resolve(spec.value, 'bearer')}"}
+        if spec.kind == "header":
+            return {spec.value: self._resolve(spec.secret, "secret")}
+        login = f"{self._resolve(spec.user or spec.value or None, 'user')}:{self._resolve(spec.password, 'password')}"
+        return {"Authorization": f"Basic {b64encode(login.encode()).decode()}"}
+
+
+class NtlmLogin(_OutboundLogin):
+    """The kind ntlm. It has no headers: an adapter logs in each connection with the `credentials`."""
+
+    def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
+        super().__init__(spec, secrets)
+        self._spec = spec
+
+    def credentials(self) -> tuple[str, str]:
+        return self._resolve(self._spec.value, "ntlm"), self._resolve(self._spec.password, "password")
+
+    async def headers(self) -> Mapping[str, str]:
+        reason = f"[auth.{self._name}] is a login with ntlm, which only the adapters http, soap and poll have"
+        raise Unauthorized(reason, code="D432")
+
+
+class OAuth2Login(_Login):
+    """The login of one component. All components share the tokens, and each fetches them with its own client."""
+
+    def __init__(self, tokens: Tokens, post: PostForm | None = None) -> None:
+        super().__init__(tokens.spec)
+        self.tokens = tokens
+        self._post_form = post
+
+    def set_token_client(self, post: PostForm, /) -> None:
+        self._post_form = self.tokens.last_client = post
+
+    def invalidate_token(self) -> None:
+        self.tokens.invalidate()
+
+    async def headers(self) -> Mapping[str, str]:
+        return {"Authorization": f"Bearer {await self.tokens.get(self._post_form or self.tokens.last_client)}"}
+
+
+# --- inbound ----------------------------------------------------------------------------------------------------------
+
+
+class CallerLogin(_Login):
+    """The kinds users, certificates, jwks, introspection, ldap and plugin: `check` finds the caller."""
+
+    def __init__(self, spec: AuthSpec, check: Callable[[Credentials], Awaitable[Caller]]) -> None:
+        super().__init__(spec)
+        self._check = check
+        self._scopes = spec.check.scopes
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        caller = await self._check(credentials)
+        return replace(caller, scopes=self._scopes[caller.id]) if caller.id in self._scopes else caller
+
+    def caller(self, headers: Mapping[str, str], /) -> str:
+        raise Unauthorized(
+            f"this source can only check API keys, and [auth.{self._name}] has {self._kind}", code="D432"
+        )
+
+
+class OpenIdLogin(CallerLogin):
+    """The kind oidc. Its `client` also signs browsers in."""
+
+    def __init__(self, spec: AuthSpec, client: OpenIdClient) -> None:
+        super().__init__(spec, client.authenticate)
+        self.client = client
+
+
+class ApiKeyFile(_Login):
+    """A file of API keys, read again when it changes. Callers send `Authorization: Bearer ID.SECRET` or `X-API-Key:
+    ID.SECRET`. The file holds only the SHA-256 of the secret."""
+
+    def __init__(self, spec: AuthSpec, path: Path, clock: Clock) -> None:
+        super().__init__(spec)
+        self._path = path
+        self._scopes = spec.check.scopes
+        self._clock = clock
+        self._file_state: tuple[int, int, int] | None = None
+        self._keys: dict[str, ApiKey] = {}
+
+    def caller(self, headers: Mapping[str, str], /) -> str:
+        return self._find_key(headers).id
+
+    async def authenticate(self, credentials: Credentials, /) -> Caller:
+        """A key has the scopes of its id, or else those of its name, which outlasts a change of the key."""
+        key = self._find_key(credentials.headers)
+        return Caller(key.id, self._scopes.get(key.id, self._scopes.get(key.name, ())), {"name": key.name})
+
+    def _find_key(self, headers: Mapping[str, str]) -> ApiKey:
+        """Raises Unauthorized for an unknown or expired key, Busy while the file cannot be read."""
+        sent = _sent_key(headers)
+        match = _SENT_KEY.fullmatch(sent)
+        self._reload_if_changed()
+        key = None if match is None else self._keys.get(match[1])
+        digest = hashlib.sha256(match[2].encode() if match else b"").hexdigest()
+        is_right = hmac.compare_digest(digest, _UNKNOWN_KEY_SHA256 if key is None else key.sha256)
+        if key is None or not is_right:
+            raise Unauthorized("this key is not known") if sent else NoCredentials("no key was sent")
+        if key.expires is not None and key.expires <= self._clock.now():
+            raise Unauthorized(f"the key {key.id} has expired")
+        return key
+
+    def _reload_if_changed(self) -> None:
+        try:
+            state = self._path.stat()
+            file_state = (state.st_mtime_ns, state.st_size, state.st_ino)
+            if file_state != self._file_state:
+                self._keys = {key.id: key for key in parse_keys(self._path.read_text("utf-8-sig"), str(self._path))}
+                self._file_state = file_state
+        except (OSError, UnicodeDecodeError) as error:
+            self._file_state, self._keys = None, {}
+            log.error("the key file %s cannot be read: %s", self._path, error)
+            raise Busy("keys cannot be checked now") from error
+
+
+def _sent_key(headers: Mapping[str, str]) -> str:
+    scheme, _, value = headers.get("authorization", "").partition(" ")
+    if scheme.lower() == "bearer":
+        return value.strip()
+    return headers.get("x-api-key", "").strip()
+
+
+def parse_keys(text: str, file: str = "") -> list[ApiKey]:
+    """The keys in a file's text. An invalid line is skipped and logged with its number."""
+    keys, problems = read_key_lines(text, file)
+    for problem in problems:
+        log.error("%s", problem)
+    return keys
+
+
+def new_key(name: str, expires: str = "") -> tuple[str, str]:
+    """Creates a key with 256 random bits. Returns the text for its owner, which is shown once, and the line for the key
+    file. Raises ConfigError for a name with a comma or a line break, ValueError for an expiry that is no date."""
+    if "," in name or "\n" in name:
+        raise ConfigError(Problem("E181", "the name of a key must not contain commas or line breaks"))
+    if expires:
+        parse_expiry(expires)
+    stem = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:24] or "key"
+    identity = f"{stem}-{randomness.token_hex(4)}"
+    secret = randomness.token_urlsafe(32)
+    digest = hashlib.sha256(secret.encode()).hexdigest()
+    return f"{identity}.{secret}", f"{identity}, {digest}, {name}, {expires}".rstrip(", ")
+
+
+def open_auth(
+    spec: AuthSpec,
+    secrets: SecretReader,
+    post: PostForm | None = None,
+    *,
+    folder: Path = Path(),
+    data: Path = Path("var"),
+    clock: Clock | None = None,
+    authenticators: Mapping[str, Authenticator] = {},
+    report: Report | None = None,
+) -> Auth:
+    """Creates the login of `[auth.NAME]`. `post` reaches a token endpoint; an adapter may supply it later through
+    `set_token_client`. `folder` is the base of a key file's relative path, and `data` the data folder. `report`
+    gets the failures of a login that checks callers."""
+    clock_or_system = SystemClock() if clock is None else clock
+    match spec.kind:
+        case "oauth2":
+            resolve = partial(_resolve, secrets, spec.name)
+            return OAuth2Login(Tokens(spec, resolve, clock_or_system, bus_data_folder(data) / TOKENS_FOLDER), post)
+        case "ntlm":
+            return NtlmLogin(spec, secrets)
+        case "api-key":
+            return ApiKeyFile(spec, folder / spec.value.removeprefix("file:"), clock_or_system)
+        case "bearer" | "basic" | "header":
+            return StaticLogin(spec, secrets)
+        case "users":
+            passwords = Passwords(spec.check.callers, secrets.secret, Outage(f"a user of [auth.{spec.name}]", report))
+            return CallerLogin(spec, passwords.authenticate)
+        case "certificates":
+            return CallerLogin(spec, ClientCertificates(spec.check.callers, clock_or_system).authenticate)
+        case "jwks" | "introspection":
+            endpoint = ProviderEndpoint(
+                spec.value, f"{spec.kind} of [auth.{spec.name}]", ca=spec.check.ca, folder=folder, report=report
+            )
+            return CallerLogin(spec, _open_token_check(spec, secrets, endpoint, clock_or_system).authenticate)
+        case "ldap":
+            return CallerLogin(spec, Directory(_directory_settings(spec), secrets.secret, folder, report).authenticate)
+        case "oidc":
+            client = OpenIdClient(_openid_settings(spec), secrets.secret, folder, clock_or_system, report)
+            return OpenIdLogin(spec, client)
+        case "plugin":
+            outage = Outage(f'the authenticator "{spec.value}"', report)
+            check = PluginCheck(authenticators.get(spec.value), spec.check.options, secrets.secret, outage)
+            return CallerLogin(spec, check.authenticate)
+
+
+def _directory_settings(spec: AuthSpec) -> DirectorySettings:
+    check = spec.check
+    return DirectorySettings(
+        name=spec.name, url=spec.value, base=check.base, user=spec.user, password=spec.password, domain=check.domain,
+        filter=check.filter, caller_claim=check.caller_claim, ca=check.ca,
+    )  # fmt: skip
+
+
+def _openid_settings(spec: AuthSpec) -> OpenIdSettings:
+    check = spec.check
+    return OpenIdSettings(
+        name=spec.name, issuer=spec.value, id=spec.id, secret=spec.secret, scope=spec.scope, audience=check.audience,
+        algorithms=check.algorithms, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
+        groups_claim=check.groups_claim, ca=check.ca,
+    )  # fmt: skip
+
+
+def _open_token_check(
+    spec: AuthSpec, secrets: SecretReader, endpoint: ProviderEndpoint, clock: Clock
+) -> JwtVerifier | Introspection:
+    check = spec.check
+    rules = ClaimRules(
+        issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim
+    )
+    if spec.kind == "jwks":
+        return JwtVerifier(endpoint, rules, clock, check.algorithms or DEFAULT_ALGORITHMS)
+
+    def read_client() -> tuple[str, str]:
+        try:
+            return _resolve(secrets, spec.name, spec.id, "id"), _resolve(secrets, spec.name, spec.secret, "secret")
+        except Unauthorized as error:
+            raise endpoint.fail(str(error)) from error
+
+    return Introspection(endpoint, rules, clock, read_client)
+
+
+def for_component(auth: Auth | None) -> Auth | None:
+    """The login as one component gets it: its token client has the component's certificates and proxy."""
+    return OAuth2Login(auth.tokens) if isinstance(auth, OAuth2Login) else auth
+
+
+async def finish_auth(auth: Auth) -> None:
+    """Waits until the login has saved a refresh token that is on its way."""
+    if isinstance(auth, OAuth2Login):
+        await auth.tokens.finish()

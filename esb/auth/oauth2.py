@@ -1,0 +1,158 @@
+"""The login `oauth2`: gets access tokens by client credentials or by a refresh token (RFC 6749, 4.4 and 6)."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+import msgspec
+
+from esb.auth.refresh_tokens import AccessToken, Grant, GrantFile
+from esb.clock import Clock
+from esb.config.model import AuthSpec
+from esb.errors import DeliveryError, Unauthorized, Unavailable
+from esb.plugin.interfaces import PostForm
+from esb.redaction import one_line
+
+TOKEN_MARGIN_S: Final = 60.0
+"""A token is renewed this long before it expires, or after nine tenths of its lifetime when that is later."""
+DEFAULT_LIFETIME_S: Final = 300.0
+_TRANSIENT_ERRORS: Final = ("temporarily_unavailable", "server_error", "slow_down")
+
+
+class Tokens:
+    """The access token of one `[auth.NAME]`. It is cached until shortly before it expires or until a peer refuses it.
+    Concurrent callers share one token request. `resolve` reads a value and names its key in an error. `folder` keeps
+    the refresh tokens."""
+
+    def __init__(self, spec: AuthSpec, resolve: Callable[[str | None, str], str], clock: Clock, folder: Path) -> None:
+        self.spec = spec
+        self.last_client: PostForm | None = None
+        self._resolve = resolve
+        self._clock = clock
+        self._folder = folder
+        self._token: AccessToken | None = None
+        self._refused: AccessToken | None = None
+        self._lock = asyncio.Lock()
+        self._files: dict[str, GrantFile] = {}
+        self._renewals: set[asyncio.Task[str]] = set()
+        self._is_secret_in_form = False
+
+    def invalidate(self) -> None:
+        self._refused = self._token
+
+    async def get(self, post: PostForm | None) -> str:
+        """A valid access token. Raises Unauthorized or Unavailable."""
+        if self._token is not None and self._is_valid(self._token):
+            return self._token.text
+        if post is None:
+            raise Unavailable(f"[auth.{self.spec.name}]: no adapter that speaks HTTP is open", code="D433")
+        await self._lock.acquire()
+        # A task of its own: the response may hold the only valid refresh token, also when the caller has given up.
+        renewal = asyncio.create_task(self._renew(post))
+        self._renewals.add(renewal)
+        renewal.add_done_callback(self._end_renewal)
+        return await asyncio.shield(renewal)
+
+    async def finish(self) -> None:
+        """Waits until a refresh token that is on its way has been saved."""
+        if self._renewals and self.spec.refresh_token is not None:
+            await asyncio.wait(self._renewals)
+
+    def _end_renewal(self, renewal: asyncio.Task[str]) -> None:
+        self._renewals.discard(renewal)
+        self._lock.release()
+        if not renewal.cancelled():
+            renewal.exception()
+
+    def _is_valid(self, token: AccessToken) -> bool:
+        return token != self._refused and self._clock.now() < token.renew_at
+
+    async def _renew(self, post: PostForm) -> str:
+        if self._token is None or not self._is_valid(self._token):
+            if self.spec.refresh_token is None:
+                requested_at = self._clock.now()
+                self._token = _read_token(await self._ask(post, {"grant_type": "client_credentials"}), requested_at)
+            else:
+                self._token = await self._refresh(post, self._resolve(self.spec.refresh_token, "refresh_token"))
+        return self._token.text
+
+    async def _refresh(self, post: PostForm, configured: str) -> AccessToken:
+        """Takes the token of another worker, or asks for one. A new refresh token is on disk before this returns."""
+        file = self._files.setdefault(configured, GrantFile(self._folder, configured))
+        purpose = f"{self.spec.value} {self.spec.id} {self.spec.scope or ''}"
+        async with file.locked() as grant:
+            token = grant.access_tokens.get(purpose)
+            if token is not None and self._is_valid(token):
+                return token
+            requested_at, tokens = self._clock.now(), dict(grant.access_tokens)
+            fields = await self._ask(post, {"grant_type": "refresh_token", "refresh_token": grant.refresh_token})
+            try:
+                tokens[purpose] = _read_token(fields, requested_at)
+            finally:
+                await file.save(Grant(str(fields.get("refresh_token") or grant.refresh_token), tokens))
+            return tokens[purpose]
+
+    async def _ask(self, post: PostForm, form: dict[str, str]) -> Mapping[str, Any]:
+        """The fields of a response that is no refusal. Providers want the client's login in a header or in the form, so
+        the other place is tried after a refusal: at once if the refusal names a field of the client."""
+        if self.spec.scope:
+            form["scope"] = self.spec.scope
+        for _ in range(2):
+            status, body = await self._post(post, form)
+            fields = _fields_of(body)
+            if status == 200 and ("error" not in fields or fields.get("access_token")):
+                return fields
+            if status not in (400, 401) or self.spec.secret is None or fields.get("error") == "invalid_grant":
+                break
+            self._is_secret_in_form = not self._is_secret_in_form
+            if b"client_" not in body:
+                break
+        if "refresh_token" in form:
+            body = body.replace(form["refresh_token"].encode(), b"***")
+        raise _refusal(status, body)
+
+    async def _post(self, post: PostForm, form: Mapping[str, str]) -> tuple[int, bytes]:
+        """Posts with the client's login. Every failure is Unavailable, since nothing was sent to the target."""
+        identity, headers = self._resolve(self.spec.id, "id"), {}
+        if self.spec.secret is None and self.spec.refresh_token is not None:
+            form = {**form, "client_id": identity}
+        elif self._is_secret_in_form:
+            form = {**form, "client_id": identity, "client_secret": self._resolve(self.spec.secret, "secret")}
+        else:
+            login = f"{quote(identity, safe='')}:{quote(self._resolve(self.spec.secret, 'secret'), safe='')}"
+            headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+        try:
+            return await post(self.spec.value, form, headers)
+        except DeliveryError as error:
+            raise Unavailable(f"the token endpoint: {error}", code="D433") from error
+
+
+def _fields_of(body: bytes) -> Mapping[str, Any]:
+    with suppress(msgspec.DecodeError, UnicodeDecodeError):
+        return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=dict[str, Any])
+    return {}
+
+
+def _read_token(fields: Mapping[str, Any], requested_at: float) -> AccessToken:
+    """Raises Unavailable."""
+    try:
+        text, lifetime_s = fields["access_token"], float(fields.get("expires_in") or DEFAULT_LIFETIME_S)
+    except (KeyError, TypeError, ValueError) as error:
+        raise Unavailable("the response of the token endpoint has no token", code="D433") from error
+    if not (isinstance(text, str) and text and text.isascii() and text.isprintable()):
+        raise Unavailable("the response of the token endpoint has no usable token", code="D433")
+    return AccessToken(text, requested_at + lifetime_s - min(TOKEN_MARGIN_S, lifetime_s / 10))
+
+
+def _refusal(status: int, body: bytes) -> DeliveryError:
+    name = _fields_of(body).get("error")
+    text = f"the token endpoint answered {status}" + (f": {one_line(name)}" if isinstance(name, str) else "")
+    if status in (408, 429) or status >= 500 or name in _TRANSIENT_ERRORS:
+        return Unavailable(text, evidence=body[:4096], code="D433")
+    return Unauthorized(text, evidence=body[:4096], code="D431")

@@ -1,0 +1,73 @@
+"""The small files of the data folder that `[bus] encrypt` covers. Each is one sealed value."""
+
+from __future__ import annotations
+
+import fcntl
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+from esb.config.durable_write import as_disk_error, write_whole
+from esb.config.locations import bus_data_folder
+from esb.config.store_key import find_cipher
+from esb.errors import StoreError
+from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, Cipher
+
+TOKENS_FOLDER: Final = "tokens"
+DEAD_FRAMES_FOLDER: Final = "dead-frames"
+_DEAD_FRAMES: Final = f"{DEAD_FRAMES_FOLDER}/{'?' * 64}"
+_FILES: Final = ("leases/*.checkpoint", f"{TOKENS_FOLDER}/*.json", _DEAD_FRAMES, f"workers/*/{_DEAD_FRAMES}")
+_UNFINISHED_FILES: Final = (f"leases/*.{'?' * 32}", f"{TOKENS_FOLDER}/*.part")
+"""The temporary names of these files, which a killed process leaves behind."""
+
+
+def seal_for(path: Path, content: bytes) -> bytes:
+    """The bytes to write into this file."""
+    return find_cipher(path.parent).seal(content)
+
+
+def read_sealed(path: Path) -> bytes:
+    """The content of a file, encrypted or not. Raises OSError, and StoreError without its key."""
+    return _open(path, path.read_bytes(), find_cipher(path.parent))
+
+
+def _open(path: Path, stored: bytes, cipher: Cipher) -> bytes:
+    key_id = _key_id(stored)
+    if key_id is not None and cipher.keys.find(key_id) is None:
+        raise StoreError(f"{path} is encrypted with the key {key_id}, which [bus] encrypt lacks", code="S671")
+    return cipher.open(stored)
+
+
+def _key_id(stored: bytes) -> str | None:
+    return stored[len(BYTES_MARK) : BYTES_PREFIX].hex() if stored.startswith(BYTES_MARK) else None
+
+
+def convert_sealed_files(store: Path, cipher: Cipher) -> None:
+    """Encrypts the files of the whole bus with the current key. Blocks. Raises StoreError."""
+    data = bus_data_folder(store)
+    for path in [path for pattern in _FILES for path in data.glob(pattern)]:
+        _convert(path, cipher)
+    for path in [path for pattern in _UNFINISHED_FILES for path in data.glob(pattern)]:
+        _remove_if_plain(path)
+
+
+def _remove_if_plain(path: Path) -> None:
+    """An empty or encrypted one may be written by another worker now."""
+    try:
+        with suppress(FileNotFoundError):
+            if (stored := path.read_bytes()) and _key_id(stored) is None:
+                path.unlink()
+    except OSError as error:
+        raise as_disk_error(error, f"{path} cannot be removed") from error
+
+
+def _convert(path: Path, cipher: Cipher) -> None:
+    try:
+        with ExitStack() as stack, suppress(FileNotFoundError):
+            if not (stored := path.read_bytes()) or _key_id(stored) == cipher.key_id:
+                return
+            # Other workers convert the file too, and a refresh token may be renewed meanwhile.
+            fcntl.flock(stack.enter_context(path.with_suffix(".lock").open("ab")), fcntl.LOCK_EX)
+            write_whole(path, cipher.seal(_open(path, path.read_bytes(), cipher)))
+    except OSError as error:
+        raise as_disk_error(error, f"{path} cannot be encrypted") from error

@@ -1,0 +1,410 @@
+"""The composition root: builds every part of a bus from its configuration, starts targets before sources, and stops
+them in reverse. Read this first.
+
+The way of a message:
+
+    source -> ingress.acceptor -> routing.planner -> store: one commit, then the sender gets its acknowledgement
+           -> delivery.outbox_relay -> delivery.lane (one for each target) -> target -> store: the outcome
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+from esb.admin.access.refusal_journal import open_refusal_journal
+from esb.admin.monitoring.backlog_trend import BacklogTrend
+from esb.admin.monitoring.disk_sampler import DiskSampler
+from esb.admin.monitoring.format_notes import FormatNotes
+from esb.admin.monitoring.lag_meter import SourceLags
+from esb.admin.monitoring.traffic_meter import TrafficMeter
+from esb.admin.store import config_history
+from esb.clock import Clock, SystemClock
+from esb.config.lint.remotes import find_unlisted_hosts
+from esb.config.locations import FilesNotice
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask, load_key
+from esb.config.sections.topics import retention_by_name
+from esb.config.store_key import store_cipher
+from esb.engine.cluster import Cluster
+from esb.engine.delivery.hidden_values import HiddenValues
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
+from esb.engine.delivery.outbox_relay import OutboxRelay
+from esb.engine.free_memory import release_free_memory
+from esb.engine.inbound import Inbound
+from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
+from esb.engine.lane_manager import LaneManager, limit_backlogs
+from esb.engine.maintenance import Job, Maintenance, check_clock
+from esb.engine.metrics import Counters, NullCounters, QualityCounters
+from esb.engine.outbound import Outbound
+from esb.engine.pauses import Pauses
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.probe_mark import ProbeResult
+from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
+from esb.engine.routing.spans import Tracer
+from esb.engine.running_config import RunningConfig
+from esb.engine.staged.stage_context import StageContext
+from esb.engine.staged.staged_work import StagedWork
+from esb.engine.staged.topic_subscriptions import Subscriptions
+from esb.engine.store.opening import open_store
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.store import Store
+from esb.engine.tasks import Tasks, watched_tasks
+from esb.errors import ConfigError
+from esb.features.canary.canary_slot import CanarySlot
+from esb.features.cluster.nodes.key_routing import add_owner_targets
+from esb.features.encryption.key_watcher import KeyWatcher
+from esb.features.erasure.erasures import Erasures, RunningParts
+from esb.features.erasure.hold_comparison import HoldComparison
+from esb.features.quality.drift_detector import DriftDetector
+from esb.features.quality.sender_digests import SenderDigests
+from esb.features.shadow.shadow_comparison import ShadowComparer, answer_reader, compared_targets
+from esb.features.tables.row_uses import RowUses
+from esb.features.workers.rpc_server import AllWorkers, RequestHandler
+from esb.features.workers.worker_group import WorkerGroup
+from esb.network.egress import enforce_egress
+from esb.plugin.registry import Registry
+from esb.plugin.secret_readers import fetch_secrets
+from esb.plugin.watchdog import Stall, Watchdog
+
+log = logging.getLogger("esb.runtime")
+
+MIN_LANE_DRAIN_S = 1.0
+"""Time for the running deliveries when slow sources have used up `[bus] drain`."""
+
+
+class Bus:
+    """A bus with its parts, made by `open_bus`. `files_notice` explains why the configuration on disk does not run.
+    `approval_warning` is set when the running configuration lacks approvals."""
+
+    def __init__(
+        self,
+        running: RunningConfig,
+        store: Store,
+        clock: Clock,
+        tasks: Tasks,
+        *,
+        counters: Counters,
+        workers: WorkerGroup | None,
+        adapt_config: Callable[[Config], Config],
+        tracer: Tracer | None = None,
+    ) -> None:
+        config, services = running.config, running.services
+        self.running = running
+        self.store = store
+        self.clock = clock
+        self.tasks = tasks
+        self.adapt_config = adapt_config
+        self.started = clock.now()
+        self.accepting = True
+        self.change_lock, self.table_lock = asyncio.Lock(), asyncio.Lock()
+        self.files_notice, self.approval_warning = FilesNotice(), ""
+        self.tested_reload = ""  # the plan of the last reload whose dry run found no risk
+        self.probes: dict[str, ProbeResult] = {}
+        self.format_notes = FormatNotes(running, clock)
+        services.format.on_note = self.format_notes.add
+        self.traffic = TrafficMeter(counters, clock)
+        self.counters = QualityCounters(self.traffic)
+        store.on_counted = self.traffic.count_made
+
+        lanes: dict[str, Lane] = {}
+        sources: list[SourceState] = []
+        staged = asyncio.Event()
+        relay = OutboxRelay({})
+        self.replies, self.policies = replies_of(config), policies_of(config)
+        self.pending_replies = PendingReplies(clock)
+        self.planners = PlanRegistry(config, running.registry, store, clock)
+        self.row_uses = RowUses(running, self.planners, store)
+        self.canary = CanarySlot(running, self.planners)
+        self.subscriptions = Subscriptions(store)
+        services.subscriptions = self.subscriptions.events
+        self.pauses = Pauses(config, store, services, lanes, sources)
+        self.watchdog = Watchdog(float(config.bus.step_timeout), self._on_stall, self.pauses.record_hang)
+
+        self.cluster = Cluster(
+            config, store, services, clock,
+            workers=workers, pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,
+            on_notice=self.pauses.apply_notice, staged=staged,
+        )  # fmt: skip
+        services.counters = self.cluster.counters.ask
+        membership = self.cluster.membership
+        self.pauses.store, self.pauses.find_notice = membership, membership.member_list.active_notice
+        relay.on_key_request = self.cluster.wake_key_requests
+        self.subscriptions.remote_topics = self.cluster.topic_bridge
+        self.subscriptions.extra_specs = self.cluster.topic_bridge.subscription_specs
+
+        stage = StageContext(
+            store=store,
+            clock=clock,
+            find_planner=self.planners.planner,
+            is_stopped=self.planners.is_stopped,
+            current_planners=self.canary.planners,
+            json=services.codec("json", {}),
+            enqueue=relay.enqueue,
+            send_unsaved=self._send_unsaved,
+            wait_for_lanes=relay.wait_for_room,
+            planning_wakeup=asyncio.Event(),
+            aggregation_wakeup=asyncio.Event(),
+            request_wakeup=asyncio.Event(),
+            tracer=tracer,
+            watchdog=self.watchdog,
+        )
+        self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster, staged)
+        relay.on_staged = self.staged.on_staged
+        delivery = LaneContext(
+            store=store,
+            pause_store=membership,
+            outcomes=LocalOutcomes(store),
+            clock=clock,
+            counters=self.counters,
+            pending_replies=self.pending_replies,
+            replies=self.replies,
+            policies=self.policies,
+            keeps_sent=lambda route: keeps_sent(self.config, route),
+            enqueue=relay.enqueue,
+            on_reply=self.staged.request_reply.on_outcome,
+            mask=build_mask(config, secrets=services.secrets),
+            hidden_values=HiddenValues(store, lambda: self.services.mask, self.planners.current),
+            health=services.health,
+            watchdog=self.watchdog,
+            limits=self.cluster.limits,
+            zone=services.zone,
+            tracer=tracer,
+        )
+        self.outbound = Outbound(
+            store, relay, delivery,
+            lanes=lanes, cluster=self.cluster, planners=self.planners, manager=LaneManager(tasks, store), staged=staged,
+        )  # fmt: skip
+        ingress = IngressContext(
+            store=store,
+            clock=clock,
+            pending_replies=self.pending_replies,
+            counters=self.counters,
+            wait_planned=self.staged.wait_planned,
+            watchdog=self.watchdog,
+            has_shared_keys=self.cluster.has_shared_keys,
+            forwarding=self.cluster.forwarding,
+            choose_planner=self.canary.choose_planner,
+            send_unsaved=self._send_unsaved,
+            tracer=tracer,
+        )
+        self.inbound = Inbound(
+            ingress, running,
+            sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
+            canary=self.canary, counters=self.counters, tasks=tasks, end_pause=self.pauses.end_route_pause,
+        )  # fmt: skip
+        key = load_key(config.data_folder) or b""
+        self.drift_detector = DriftDetector(stage, self.planners.current, key)
+        self.sender_digests = SenderDigests(store, clock, self.inbound.acceptor_for_bus)
+        self.shadow_comparer = ShadowComparer(
+            store,
+            answer_reader(services.codec),
+            lambda: build_mask(self.config, secrets=services.secrets),
+            lambda: compared_targets(self.config),
+        )
+        self.backlog_trend = BacklogTrend(store, clock)
+        self.source_lags = SourceLags(running, sources, clock, tasks, self.cluster.workers.number)
+        self.erasures = Erasures(store, RunningParts(self.outbound, self.staged))
+        self.maintenance = self._make_maintenance()
+
+        store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
+        store.on_answer, store.on_responses = self.staged.request_reply.wake, stage.planning_wakeup.set
+        store.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
+        store.set_senders(Senders(self.replies))
+
+    def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """A canary reads the outcomes of messages from the store. Without a working store nothing could be counted."""
+        has_canary = len(self.canary.planners(rows[0].route)) > 1
+        return not has_canary and self.store.refusal is None and self.outbound.send_unsaved(rows)
+
+    @property
+    def config(self) -> Config:
+        """The configuration that runs."""
+        return self.running.config
+
+    @property
+    def registry(self) -> Registry:
+        """The plugins of the running configuration."""
+        return self.running.registry
+
+    @property
+    def services(self) -> BusServices:
+        """The services of the running configuration for components."""
+        return self.running.services
+
+    def _make_maintenance(self) -> Maintenance:
+        store, clock, holds = self.store, self.clock, HoldComparison(self.store)
+        jobs: dict[str, Job] = {
+            "legal holds": lambda: self.erasures.list_held(self.config),
+            "the legal holds of other nodes": lambda: holds.check(self.cluster.membership),
+            "erasure": lambda: self.erasures.finish(self.config),
+            "pruning": self._prune,
+            "retain.space": store.check_space,
+            "data quality figures": lambda: self.counters.save(store),
+            "the counts of callers": self.inbound.gates.counts.save,
+            "the use of rows": self.row_uses.save,
+            "sender digests": lambda: self.sender_digests.send_due(self.config),
+            "changes in the messages": self.drift_detector.check,
+            "deliveries of removed targets": self._park_orphans_unless_changing,
+            "the comparison of targets": self.shadow_comparer.compare,
+            "canary results": self.canary.update,
+            "the size of the store": DiskSampler(store, clock, self.config.data_folder).sample,
+            "the trend of the backlog": self.backlog_trend.sample,
+            "the lag of sources": self.source_lags.ask_due,
+            "free memory": release_free_memory,
+            "the clock": partial(check_clock, clock),
+            "secrets": lambda: fetch_secrets(self.config.secrets),
+        }
+        return Maintenance(clock, jobs, self._wake_idle)
+
+    async def _prune(self) -> None:
+        config = self.config
+        await self.store.run_maintenance(
+            retention_by_name(config), config.defaults.retain.space, source_id_lifetimes(config)
+        )
+
+    def _wake_idle(self) -> None:
+        """Polls the store for rows that were written without a notification."""
+        self.outbound.wake_idle()
+        self.subscriptions.wake()
+
+    async def build(self, stack: AsyncExitStack) -> None:
+        """Compiles the routes and creates the lanes. Raises ConfigError with all that is wrong; nothing runs yet."""
+        stack.push_async_callback(self.planners.close)
+        planners = await self.planners.build(self.config, self.services)
+        self.planners.activate(self.config, self.registry, planners)
+        for spec in self.config.targets.values():
+            lane = self.outbound.make_lane(spec, self.config, self.services)
+            self.cluster.node.attach_lane(lane)
+            self.outbound.add_lane(lane)
+
+    async def start(self) -> None:
+        """Starts all parts: the targets first, then the work that an earlier run has left, then the sources."""
+        start = self.tasks.start
+        await self.planners.store_config(self.config)
+        await self.pauses.restore()
+        await self.pauses.check_clock()
+        moved = await self.store.query(config_history.read_moved_targets)
+        self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
+        await self.cluster.node.recover_sent(self.config.absent_targets)
+        await self.park_orphans()
+        await self.cluster.node.start(lambda work, name: start(work, name=name))
+        await self.cluster.membership.load(only_workers=not self.cluster.node.is_clustered)
+        for lane in self.outbound.lanes.values():
+            self.outbound.manager.start(lane)
+        self.staged.start(self.tasks)
+        start(self.maintenance.run(), name="maintenance")
+        self.report_stopped()
+        await self.cluster.node.wait_until_unique()
+        await self.subscriptions.apply(self.config)
+        bridge = self.cluster.topic_bridge
+        start(bridge.publish_events(partial(self.subscriptions.reader, bridge.exchange_name)), name="topics")
+        start(bridge.count_waiting(self.subscriptions.remote_names), name="lag of subscriptions")
+        for name, (route, source) in self.inbound.local_sources(self.config).items():
+            self.inbound.start_source(name, route, source, self.pauses.for_source(route))
+        start(self.cluster.membership.run(), name="membership")
+        if self.store.cipher.is_on:
+            start(KeyWatcher(self.running, self.store, self.tasks).run(), name="keys of the store")
+        start(self.cluster.counters.run(), name="counters")
+        start(self.cluster.counters.owner.run(), name="owner of the counters")
+
+    def report_stopped(self) -> None:
+        """Reports targets and routes that this machine cannot run as down."""
+        for name, why in self.config.absent_targets.items():
+            self.services.health(f"target.{name}", "down", why)
+        for name, why in self.config.stopped_routes.items():
+            self.services.health(f"route.{name}", "down", f"stopped: {why}")
+
+    async def park_orphans(self) -> None:
+        """Moves or parks the deliveries of removed targets. No reload may run meanwhile: it could bring such a target
+        back and start its deliveries."""
+        async with self.change_lock:
+            await self.outbound.park_orphans(self.config.absent_targets)
+
+    async def _park_orphans_unless_changing(self) -> None:
+        if not self.change_lock.locked():
+            await self.park_orphans()
+
+    def _on_stall(self, stall: Stall) -> None:
+        self.counters.stalled(stall.call, stall.seconds)
+        text, code = "%s: %s blocked the event loop for %.0f ms", stall.part or stall.call
+        log.warning(text, stall.owner, code, stall.seconds * 1000, extra={"component": stall.owner})
+
+    async def drain(self) -> bool:
+        """Closes the sources, then waits for running deliveries, for `[bus] drain` at most. True when all have
+        ended."""
+        self.accepting, self.store.is_draining = False, True
+        seconds, loop = float(self.config.bus.drain), asyncio.get_running_loop()
+        until = loop.time() + seconds
+        await stop_sources(self.inbound.sources)
+        return await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
+
+
+@asynccontextmanager
+async def open_bus(
+    config: Config,
+    registry: Registry,
+    *,
+    clock: Clock | None = None,
+    counters: Counters | None = None,
+    durable: bool = True,
+    before_start: Callable[[Bus], None] | None = None,
+    workers: WorkerGroup | None = None,
+    adapt_config: Callable[[Config], Config] = lambda config: config,
+    tracer: Tracer | None = None,
+) -> AsyncIterator[Bus]:
+    """Runs a bus while the block runs, then drains it. `workers` are the processes that share the work on this machine.
+    `adapt_config` changes each configuration that is loaded later in the way in which this one was changed.
+
+    Raises ConfigError before anything has started, and StoreError when the store cannot be opened.
+    """
+    clock = clock or SystemClock()
+    async with AsyncExitStack() as stack:
+        stack.enter_context(enforce_egress(config.bus.egress))
+        await fetch_secrets(config.secrets)
+        store = await stack.enter_async_context(
+            open_store(
+                config.data_folder, clock=clock, limits=config.bus.outbox, durable=durable, node=config.bus.name,
+                cipher=store_cipher(config),
+            )
+        )  # fmt: skip
+        config = add_owner_targets(config, store.has_waiting)
+        limit_backlogs(store, config)
+        known = store if workers is None else AllWorkers(store, workers)
+        services = await stack.enter_async_context(
+            BusServices(config, registry, clock, checkpoint=known.checkpoint, message_status=known.sender_status)
+        )
+        tasks = await stack.enter_async_context(watched_tasks())
+        services.checkpoint_writer, services.position_reader = known.save_checkpoint, known.positions
+        services.open_auths()
+        if problems := find_unlisted_hosts(config, registry, services.context):
+            raise ConfigError(problems)
+        bus = Bus(
+            RunningConfig(config, registry, services), store, clock, tasks,
+            counters=counters or NullCounters(), workers=workers, tracer=tracer,
+            adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
+        )  # fmt: skip
+        services.gate.count_refusal = bus.counters.refused
+        services.gate.journal_refusal = (await stack.enter_async_context(open_refusal_journal(store, clock))).add_caller
+        await bus.build(stack)
+        if before_start is not None:
+            before_start(bus)
+        stack.enter_context(bus.watchdog.watching())
+        requests = RequestHandler(store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned)
+        await stack.enter_async_context(bus.cluster.workers.serve(requests))
+        await bus.start()
+        try:
+            yield bus
+        finally:
+            if bus.accepting:  # a bus that an operator has drained has waited for its deliveries already
+                await bus.drain()
+            await bus.cluster.node.stop_publishing()
+            await bus.counters.save(store)
+            await bus.row_uses.save()
+            await bus.inbound.gates.counts.save()

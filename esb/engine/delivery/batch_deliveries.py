@@ -1,0 +1,222 @@
+"""Batches: a target that takes several deliveries at once gets them as one request; each keeps its own outcome."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from esb.clock import Clock
+from esb.config.model import BatchSpec, TargetSpec
+from esb.config.policies.retry import Failure, classify
+from esb.engine.delivery.batch_body import BodyJoiner, batch_id, join_deliveries
+from esb.engine.delivery.batch_collector import BatchCollector
+from esb.engine.delivery.connection import TargetConnection
+from esb.engine.delivery.delivery_builder import DeliveryBuilder
+from esb.engine.delivery.flow_control import FlowControl
+from esb.engine.delivery.grouping import Batch, Result
+from esb.engine.delivery.lane_context import DeliveryQueue
+from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter
+from esb.engine.delivery.sender import Sender
+from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.records import AttemptRecord, Settlement
+from esb.engine.store.store import Store
+from esb.errors import ExpressionError, Rejected
+from esb.features.counters.numbering import Numberer
+from esb.message.diff import TreeReader
+from esb.message.message import Delivery
+from esb.plugin.interfaces import BatchTarget, Program, Receipt
+
+log = logging.getLogger("esb.delivery")
+
+
+class BatchResults:
+    """Reads the result of each delivery from the answer to a batch. Without the expression `each` all deliveries have
+    the result of the batch."""
+
+    def __init__(self, each: Program | None, read: TreeReader) -> None:
+        self._each = each
+        self._read = read
+
+    def of(self, batch: Batch, receipt: Receipt | None) -> Sequence[Result]:
+        """The result of each delivery. A refusal always has the beginning of the response, which explains it."""
+        name = f"{len(batch.rows)} in batch {batch.id}"
+        note = name if receipt is None else f"{name}: {receipt.note[:200]}"
+        accepted = Receipt(note=note if _is_of_one_route(batch) else name)
+        if self._each is None:
+            return [accepted] * len(batch.rows)
+        reply = None if receipt is None else receipt.reply
+        variables: Mapping[str, Any] = (
+            {} if reply is None else {"status": reply.status, "reply": self._read(reply.body, reply.media_type)}
+        )
+        return [_result(self._each, {**variables, "i": index}, accepted, note) for index in range(len(batch.rows))]
+
+
+def _result(each: Program, variables: Mapping[str, Any], accepted: Receipt, note: str) -> Result:
+    try:
+        reason = "" if each.evaluate(variables) is True else "`each` is false"
+    except ExpressionError as error:
+        reason = f"`each` cannot be decided: {error}"
+    if not reason:
+        return accepted
+    return Rejected(f"{reason} for place {variables['i']} of {note}", code=delivery_batches.REFUSED_IN_BATCH)
+
+
+class BatchDeliveries:
+    """Collects deliveries and sends them as one.
+
+    The members of a batch are written to the store before it is sent. A repeat after a crash is therefore the same
+    batch with the same id, and a target that ignores repeats sees each delivery once. When a batch is rejected as a
+    whole, each half is tried by itself, until the bad delivery is alone.
+    """
+
+    def __init__(
+        self,
+        queue: DeliveryQueue,
+        sender: Sender,
+        connection: TargetConnection,
+        builder: DeliveryBuilder,
+        results: BatchResults,
+        *,
+        spec: BatchSpec,
+        joiner: BodyJoiner,
+        target: TargetSpec,
+        flow: FlowControl,
+        clock: Clock,
+        store: Store,
+        numberer: Numberer,
+    ) -> None:
+        self.queue = queue
+        self.sender = sender
+        self._connection = connection
+        self._builder = builder
+        self._results = results
+        self._joiner = joiner
+        self._target = target.name
+        self._concurrency = target.concurrency
+        self._clock = clock
+        self._store = store
+        self._numberer = numberer
+        self._closing = False
+        self._collector = BatchCollector(queue, spec, clock, lambda: self._closing or flow.pause is not None)
+        self._collecting = asyncio.Lock()
+
+    @property
+    def waiting(self) -> int:
+        """Deliveries in memory that wait for others to fill their batch."""
+        return self._collector.waiting
+
+    def open(self) -> int:
+        """A worker for each batch that may be under way."""
+        return self._concurrency
+
+    async def next(self) -> Batch:
+        """A batch that is full, or has waited long enough."""
+        async with self._collecting:
+            rows, complete = await self._collector.collect()
+        return Batch(rows[0].batch, rows) if complete else self.regroup(rows)
+
+    def regroup(self, rows: Sequence[Any]) -> Batch:
+        """A new batch. Its id follows from its members, so that it differs from any batch before."""
+        return Batch(batch_id([row.id for row in rows], self._target), rows)
+
+    def close(self) -> None:
+        """Stops waiting for more deliveries; the collected ones are sent."""
+        self._closing = True
+        self.queue.arrival().set()
+
+    async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Records the members of the batch, then sends it."""
+        if batch.rows[0].batch != batch.id and not _is_from_broker(batch):
+            await self._store.write(lambda transaction: delivery_batches.save_batches(transaction, [_members(batch)]))
+        for row in batch.rows:
+            if row.content is None:
+                await self._builder.check_body(row)
+        deliveries = [self._builder.build(row) for row in batch.rows]
+        target: Any = self._connection.target
+        if isinstance(target, BatchTarget):
+            if any(self._numberer.applies_to(row.media) for row in batch.rows):
+                return await self._numberer.send_many(deliveries, batch.rows, partial(self._deliver_many, target, task))
+            return await self._deliver_many(target, task, deliveries)
+        joined = await join_deliveries(batch.id, deliveries, self._joiner)
+        joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
+        for row in batch.rows:
+            row.exchange = joined.exchange
+        deliver = partial(self._connection.deliver, task=task)
+        is_numbered = self._numberer.applies_to(joined.media_type)
+        receipt = await (self._numberer.send(joined, batch.rows, deliver) if is_numbered else deliver(joined))
+        return self._results.of(batch, receipt)
+
+    async def _deliver_many(
+        self, target: BatchTarget, task: asyncio.Task[Any], deliveries: Sequence[Delivery]
+    ) -> Sequence[Result]:
+        results: Sequence[Result] = await self._connection.call(target.deliver_many(deliveries), task, deliveries)
+        if len(results) != len(deliveries):
+            raise TypeError(f"deliver_many gave {len(results)} outcomes for {len(deliveries)} deliveries")
+        return results
+
+    def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
+        """Records one failure for all: it counts once against the target, and all are tried again at the same time."""
+        failure = classify(error)
+        if len(batch.rows) > 1 and failure.kind in ("permanent", "fault"):
+            self._halve(batch, failure, started, outcomes)
+            return
+        mask, keeps_evidence = outcomes.mask_for(*batch.rows), _is_of_one_route(batch)
+        for number, row in enumerate(batch.rows):
+            outcomes.failed(
+                row, error, started, BatchFailure(batch.id, number == 0, mask, keeps_evidence=keeps_evidence)
+            )
+
+    def _halve(self, batch: Batch, failure: Failure, started: float, outcomes: OutcomeWriter) -> None:
+        """One delivery of the batch is bad: each half is sent by itself, at once."""
+        now, middle = self._clock.now(), len(batch.rows) // 2
+        halves = [self.regroup(batch.rows[:middle]), self.regroup(batch.rows[middle:])]
+        if _is_from_broker(batch):
+            self._requeue_halves(halves)
+            return
+        reason = outcomes.mask_for(*batch.rows).text(failure.text)[:200]
+        text = f"{reason} (all {len(batch.rows)} of a batch; its halves are sent separately)"
+        attempt = AttemptRecord(
+            n=1, at=now, kind=failure.kind, code=failure.code, place=f"target.{self._target}", params={"text": text},
+            ms=(now - started) * 1000,
+        )  # fmt: skip
+
+        def on_recorded(done: asyncio.Future[None]) -> None:
+            """Requeues the deliveries after their halves are recorded, so that each is sent with its half. If the
+            halves could not be recorded, the batch is sent and halved again."""
+            if not done.cancelled() and done.exception() is not None:
+                log.warning("target %s: the halves of a batch were not recorded: %s", self._target, done.exception())
+            for row in batch.rows:
+                outcomes.settle(
+                    Settlement(delivery=row, state="due", due=now, attempt=attempt, counts=False, reason=failure.code)
+                )
+            outcomes.end_write()
+
+        outcomes.begin_write()
+        members = [_members(half) for half in halves]
+        self._store.write(lambda transaction: delivery_batches.save_batches(transaction, members)).add_done_callback(
+            on_recorded
+        )
+
+    def _requeue_halves(self, halves: Sequence[Batch]) -> None:
+        """Requeues the halves in memory only. If the broker redelivers their frame, the same halves result."""
+        for half in reversed(halves):
+            for row in reversed(half.rows):
+                row.batch = half.id
+                self.queue.requeue(row)
+
+
+def _is_of_one_route(batch: Batch) -> bool:
+    """Whether the members may keep the response. A user may have the right to see only one route's payloads."""
+    return len({row.route for row in batch.rows}) == 1
+
+
+def _is_from_broker(batch: Batch) -> bool:
+    """Whether the batch came over a broker: then the node that keeps its rows has recorded the members."""
+    return batch.rows[0].row < 0
+
+
+def _members(batch: Batch) -> tuple[str, Sequence[int]]:
+    return batch.id, [row.row for row in batch.rows]

@@ -1,0 +1,112 @@
+"""The connection to a target: opens its adapter and calls it within the target's timeout."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from typing import Any, TypeVar
+
+from esb.config.model import TargetSpec
+from esb.engine.delivery.timeouts import Deadlines
+from esb.errors import MaybeSent, Unavailable
+from esb.message.message import Delivery
+from esb.plugin.interfaces import Receipt, Target
+from esb.plugin.members import AdapterMembers
+from esb.plugin.stragglers import Stragglers
+from esb.plugin.watchdog import Watchdog
+
+T = TypeVar("T")
+
+
+class TargetConnection:
+    """`target` is None while the adapter is not open. `was_opened` is set after the first try to open it, and for a
+    target that is never opened."""
+
+    def __init__(
+        self,
+        spec: TargetSpec,
+        open_target: Callable[[], AbstractAsyncContextManager[Target]],
+        watchdog: Watchdog,
+        stragglers: Stragglers,
+    ) -> None:
+        self.target: Target | None = None
+        self.was_opened = asyncio.Event()
+        self._timeout = spec.timeout
+        self._open_target = open_target
+        self._watchdog = watchdog
+        self._owner = f"target {spec.name}"
+        self.members = AdapterMembers()
+        self._name = f"target.{spec.name}"
+        self._stragglers = stragglers
+        self._is_trusted = spec.component.trusted
+        self._is_foreign = not self._is_trusted
+        self._deadlines = Deadlines(float(spec.timeout))
+        if spec.off is not None:
+            self.was_opened.set()
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[None]:
+        """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
+        async with AsyncExitStack() as stack:
+            opening = (
+                self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())
+            )
+            try:
+                async with asyncio.timeout(float(self._timeout)):
+                    self.target = await stack.enter_async_context(opening)
+            except TimeoutError as error:
+                raise Unavailable(f"not open within {self._timeout}") from error
+            finally:
+                self.was_opened.set()
+            self.members = AdapterMembers.of(self.target)
+            self._is_foreign = self.members.foreign or not self._is_trusted
+            try:
+                yield
+            finally:
+                self.target = None
+
+    def deliver(self, delivery: Delivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
+        """Gives the target one delivery. Raises Unavailable when the target is not open."""
+        if self.target is None:
+            raise Unavailable("it was closed in the meantime")
+        calling = self.call(self.target.deliver(delivery), task, (delivery,))
+        return self._checked(calling) if self._is_foreign else calling
+
+    async def _checked(self, calling: Awaitable[Receipt | None]) -> Receipt | None:
+        receipt = await calling
+        if receipt is not None and not isinstance(receipt, Receipt):
+            raise TypeError(f"deliver gave {type(receipt).__name__}, not a Receipt or None")
+        return receipt
+
+    async def call(
+        self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
+    ) -> T:
+        """Awaits a call of the adapter in the current `task`. When the timeout ends it, raises MaybeSent, or
+        Unavailable if the adapter has sent none of the deliveries."""
+        deadline = self._deadlines.start(task)
+        try:
+            if not self._is_trusted:
+                return await self._call_apart(calling, deliveries)
+            return await (self._watchdog.guard_coroutine(self._owner, calling) if self._is_foreign else calling)
+        except asyncio.CancelledError as error:
+            if deadline.end():
+                if all(delivery.exchange.is_unsent for delivery in deliveries):
+                    raise Unavailable(f"not connected within {self._timeout}; nothing was sent", code="D414") from error
+                skipped = next((f"; {item.exchange.skipped}" for item in deliveries if item.exchange.skipped), "")
+                raise MaybeSent(f"no response within {self._timeout}{skipped}", code="D451") from error
+            raise
+        finally:
+            deadline.end()
+
+    async def _call_apart(self, calling: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
+        """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
+
+        async def guarded() -> T:
+            return await self._watchdog.guard_coroutine(self._owner, calling)
+
+        def mark_sent() -> None:
+            for delivery in deliveries:
+                delivery.exchange.is_unsent = False
+
+        return await self._stragglers.run(self._name, guarded(), "deliver", on_give_up=mark_sent)

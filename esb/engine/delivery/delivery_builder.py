@@ -1,0 +1,117 @@
+"""Builds the delivery that an adapter gets from its row in the store. Addresses come from the current configuration,
+values from the plan of the message."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from msgspec.structs import replace
+
+from esb.config.model import ReplySpec, TargetSpec
+from esb.engine.routing.compiled_route import fill_template, iter_templates
+from esb.engine.routing.reply_correlation import reply_spec_for
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.store import Store
+from esb.expressions import TemplateProgram
+from esb.message.delivery_marks import REQUEST_ID_KEY, RESPONSE_ROUTE_KEY
+from esb.message.exchange import Exchange
+from esb.message.message import Delivery
+from esb.plugin.option_types import QUOTING
+
+_NO_HEADERS: Mapping[str, str] = {}
+
+
+class NeedsAttention(Exception):
+    """The delivery is parked without an attempt. The text has the reason."""
+
+
+def compile_templates(
+    spec: TargetSpec, compile_template: Callable[[str], TemplateProgram]
+) -> dict[str, tuple[TemplateProgram, str | None]]:
+    """The compiled templates in the options of a target, with the way in which values are escaped."""
+    return {path: (compile_template(text), QUOTING[type(text)]) for path, text in iter_templates(spec.options)}
+
+
+class DeliveryBuilder:
+    """Builds the deliveries of one target. `programs` are the templates in its options. The main option is the
+    address of each attempt, unless the adapter reports another. `replies` are the reply settings of routes whose
+    senders wait."""
+
+    def __init__(
+        self,
+        spec: TargetSpec,
+        programs: Mapping[str, tuple[TemplateProgram, str | None]],
+        store: Store,
+        replies: Mapping[str, ReplySpec] = {},
+    ) -> None:
+        self._replies = replies
+        self._responds = spec.responds in ("yes", "once")
+        self._store = store
+        self._kind, self._main = spec.component.name, spec.component.main or ""
+        main = getattr(spec.options, self._main, "")
+        self._address = main if isinstance(main, str) else ""
+        self._constants = {
+            path: program.constant for path, (program, _) in programs.items() if program.constant is not None
+        }
+        self._templates = {path: item for path, item in programs.items() if item[0].constant is None}
+        self._constant_address = self._address_of(self._constants)
+
+    def build(self, row: StoredDelivery) -> Delivery:
+        """The delivery with the current address of its target. Raises NeedsAttention when the address needs a value
+        that was not planned."""
+        if self._templates:
+            values = self._values(row)
+            row.exchange = exchange = Exchange(self._address_of(values), _NO_HEADERS)
+        else:
+            values = self._constants
+            row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
+        # Python builds a dict for a call with more than 15 keywords, which is slower.
+        delivery = Delivery(
+            id=row.id,
+            message_id=row.uid,
+            route=row.route,
+            target=row.target,
+            attempt=row.attempts + 1,
+            maybe_sent=row.maybe_sent or row.maybe_received,
+            replayed=row.round > 0 or row.made == "replay",
+            created=row.accepted_at,
+            headers=row.headers,
+            size=row.size,
+            media_type=row.media,
+            head=row.head,
+            values=values,
+            content=row.content,
+            exchange=exchange,
+        )
+        if row.content is None:
+            load, stream = partial(self._store.read_body, row.body_id), partial(self._store.stream_body, row.body_id)
+            delivery = replace(delivery, load=load, stream=stream)
+        if self._responds and self._wants_response(row):
+            delivery = replace(delivery, id=row.values.get(REQUEST_ID_KEY, row.id), wants_response=True)
+        return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery
+
+    async def check_body(self, row: StoredDelivery) -> None:
+        """Raises BodyDamaged when the body's file has changed. Call this before the target is given anything."""
+        if row.content is None and row.body_file is not None:
+            await self._store.check_body(row.body_file)
+
+    def _wants_response(self, row: StoredDelivery) -> bool:
+        if row.is_request or RESPONSE_ROUTE_KEY in row.values:
+            return True
+        spec = reply_spec_for(self._replies, row)
+        return spec is not None and spec.kind == "from"
+
+    def _address_of(self, values: Mapping[str, str]) -> str:
+        return f"{self._kind} {values.get(self._main, self._address)}"
+
+    def _values(self, row: StoredDelivery) -> dict[str, str]:
+        values = dict(self._constants)
+        for path, (program, quote) in self._templates.items():
+            try:
+                values[path] = fill_template(program, quote, row.values)
+            except KeyError as error:
+                raise NeedsAttention(
+                    f"no-value: {path} asks for {{{error.args[0]}}}, which this message was not planned with"
+                ) from error
+        return values

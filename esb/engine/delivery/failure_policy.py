@@ -1,0 +1,113 @@
+"""Decides the consequence of a failed attempt: another try, a dead letter, a parked delivery or a paused target."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from msgspec import Struct
+
+from esb.config.model import TargetSpec
+from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, decide
+from esb.engine.delivery.flow_control import FlowControl
+from esb.engine.store.records import AttemptRecord, StoredDelivery
+
+
+class LaneSettings(Struct):
+    """The configuration of one lane. A reload that leaves the lane running replaces `spec` and `policy`.
+
+    `route_policies` are the retry policies of routes that have their own. `expiry_suspended` is true while a jump of
+    the clock waits for an operator: the age of a delivery is unknown, so none expires.
+    """
+
+    spec: TargetSpec
+    policy: RetryPolicy
+    route_policies: Mapping[str, RetryPolicy]
+    expiry_suspended: bool = False
+
+    def policy_of(self, row: StoredDelivery) -> RetryPolicy:
+        """The retry policy of the delivery's route, else the target's."""
+        return self.route_policies.get(row.route, self.policy)
+
+
+class FailurePolicy(Protocol):
+    """Decides the consequence of a failure."""
+
+    def parks_unknown(self, row: StoredDelivery, /) -> bool:
+        """Whether an operator decides when it is not known whether the target has the delivery."""
+
+    def needs_begin_record(self, row: StoredDelivery, /) -> bool:
+        """Whether another node may repeat the delivery only if this node had not begun it."""
+
+    def recorded_begins(self) -> int:
+        """The number of deliveries that begin at once when begins are recorded for other nodes, 0 when they are not."""
+
+    def age(self, since: float, now: float, /) -> float:
+        """The age of a delivery in seconds, without the time in which its target was paused."""
+
+    def decide(
+        self, row: StoredDelivery, failure: Failure, history: History, now: float, /, *, counts: bool = True
+    ) -> Disposition:
+        """Decides the consequence of a failure. The failure counts against the target unless `counts` is false."""
+
+    def complete(self, row: StoredDelivery, attempt: AttemptRecord, /) -> AttemptRecord:
+        """The record of an attempt, with where it was made."""
+
+    def interrupted(self, row: StoredDelivery, now: float, /) -> AttemptRecord | None:
+        """The record of an attempt that was cut off. None when only one target can have been tried."""
+
+    def on_committed(self, row: StoredDelivery, /) -> None:
+        """Called when the outcome of the delivery is on disk."""
+
+
+class TargetFailurePolicy:
+    """The retry policy and the circuit breaker of one target. With `repeatable` a repeat does no harm, so that an
+    unknown outcome never waits for an operator."""
+
+    def __init__(self, settings: LaneSettings, flow: FlowControl, *, repeatable: bool = False) -> None:
+        self._settings = settings
+        self._flow = flow
+        self._repeatable = repeatable
+
+    def parks_unknown(self, row: StoredDelivery) -> bool:
+        return not self._repeatable and self._settings.policy_of(row).unknown.as_ == "park"
+
+    def needs_begin_record(self, row: StoredDelivery) -> bool:
+        """On a broker the next node repeats a delivery by itself, unless it learns that this one had begun it."""
+        return self.parks_unknown(row)
+
+    def recorded_begins(self) -> int:
+        settings = self._settings
+        policies = (settings.policy, *settings.route_policies.values())
+        parks = not self._repeatable and any(policy.unknown.as_ == "park" for policy in policies)
+        return settings.spec.concurrency if parks else 0
+
+    def age(self, since: float, now: float) -> float:
+        return self._flow.age(since, now)
+
+    def decide(
+        self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
+    ) -> Disposition:
+        """While the circuit is open, the delivery that probes the target is tried again at the next probe: it does not
+        become a dead letter because it happened to be the one."""
+        probing = self._flow.next_probe is not None
+        policy = self._settings.policy_of(row)
+        if counts:
+            self._flow.record_failure(failure, policy)
+        decision = decide(policy, failure, history, now)
+        next_probe = self._flow.next_probe if failure.kind in ("transient", "unknown") else None
+        match decision:
+            case RetryAt(at=at) if next_probe is not None:
+                return RetryAt(min(at, next_probe))
+            case Dead() if next_probe is not None and probing:
+                return RetryAt(next_probe)
+        return decision
+
+    def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
+        return attempt
+
+    def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
+        return None
+
+    def on_committed(self, row: StoredDelivery) -> None:
+        """Does nothing: this policy keeps no state for a delivery."""

@@ -1,0 +1,295 @@
+"""The workers of one target. Each takes a delivery from the queue, sends it and records the outcome.
+
+A lane is put together from parts that do one thing each: `grouping` (which deliveries go out together), `sender` (where
+they go), `failure_policy` (the consequence of a failure), `outcomes` (the writes to the store), `flow_control`
+(pauses, opening hours, rate), `outage` (retries during and after an outage).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from itertools import repeat
+from typing import Any
+
+from esb.config.model import TargetSpec
+from esb.config.policies.retry import RetryPolicy
+from esb.engine.delivery.connection import TargetConnection
+from esb.engine.delivery.failure_policy import LaneSettings
+from esb.engine.delivery.flow_control import FlowControl, TokenBucket
+from esb.engine.delivery.grouping import Batch, Grouping
+from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.engine.delivery.outcomes import OutcomeWriter
+from esb.engine.delivery.target_limits import UnlimitedSlots
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
+from esb.features.counters.numbering import Numberer
+from esb.plugin.interfaces import Receipt
+
+log = logging.getLogger("esb.delivery")
+
+YIELD_AFTER = 32
+"""Deliveries in a row after which a worker lets other tasks run, when the target never waits."""
+
+SUSPENDED_RETRIES_PER_S = 10.0
+"""Retries of one target while a jump of the clock waits for an operator: all of them may be due at once."""
+
+FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
+
+
+class Lane:
+    """The deliveries of one target: `concurrency` workers, a rate limit and a pause."""
+
+    def __init__(
+        self,
+        settings: LaneSettings,
+        connection: TargetConnection,
+        flow: FlowControl,
+        grouping: Grouping,
+        outcomes: OutcomeWriter,
+        context: LaneContext,
+        *,
+        numberer: Numberer,
+    ) -> None:
+        spec = settings.spec
+        self.name = spec.name
+        self.settings = settings
+        self.connection = connection
+        self.flow = flow
+        self.numberer = numberer
+        self.outcomes = outcomes
+        self._grouping = grouping
+        self._context = context
+        self._rate_limit = context.limits.token_bucket(spec)
+        self._slots = context.limits.slots(spec)
+        self._is_unlimited = spec.limit is None and isinstance(self._slots, UnlimitedSlots)
+        self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
+        self._suspects = asyncio.Lock()
+        self._under_way = 0
+        self._draining = False
+        self._idle = asyncio.Event()
+        outcomes.on_idle = self._notify_if_idle
+
+    @property
+    def spec(self) -> TargetSpec:
+        """The target as the running configuration has it."""
+        return self.settings.spec
+
+    @property
+    def queue(self) -> DeliveryQueue:
+        """The queue of this lane's deliveries."""
+        return self._grouping.queue
+
+    @property
+    def waiting_for_batch(self) -> int:
+        """Deliveries in memory that wait for others to fill their batch."""
+        return self._grouping.waiting
+
+    def apply(self, spec: TargetSpec, policy: RetryPolicy) -> None:
+        """Takes over settings that need no new lane."""
+        self.settings.spec, self.settings.policy = spec, policy
+
+    async def run(self) -> None:
+        """Opens the target and works until cancelled. When the target fails, it is opened again after a while."""
+        while True:
+            try:
+                async with self.connection.open():
+                    self._context.health(f"target.{self.name}", "up", "")
+                    await self._run_workers()
+            except FAULTS as error:
+                self._context.health(f"target.{self.name}", "down", describe(error))
+                if not isinstance(error, (DeliveryError, OSError)):
+                    log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
+                await self._context.clock.sleep(float(self.settings.policy.transient.first))
+
+    async def _run_workers(self) -> None:
+        workers = max(1, self._grouping.open())
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.queue.run(), name=f"window {self.name}")
+            tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
+            tasks.create_task(self.outcomes.outage.run(), name=f"outage {self.name}")
+            for number in range(workers):
+                tasks.create_task(self._work(), name=f"lane {self.name} {number}")
+
+    async def _apply_opening_hours(self) -> None:
+        """Pauses the target when its opening hours end. The pause ends by itself."""
+        while (seconds := self.flow.apply_opening_hours()) is not None:
+            await self._context.clock.sleep(seconds)
+
+    async def _work(self) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        count, flow = 0, self.flow
+        while True:
+            if self._draining or flow.pause is not None:
+                await self._wait_until_open()
+            batch = await self._grouping.next()
+            if self._draining or not flow.admit():
+                self._requeue(batch)
+                continue
+            if batch.rows[0].crashes >= MAX_CRASHES - 1:
+                await self._try_alone(batch, task)
+            elif self._is_unlimited and flow.pause is None and not self.settings.expiry_suspended:
+                await self._attempt(batch, task)
+            else:
+                await self._try_in_turn(batch, task)
+            count += len(batch.rows)
+            if count >= YIELD_AFTER:
+                count = 0
+                await asyncio.sleep(0)
+
+    async def _wait_until_open(self) -> None:
+        """Blocks while the target is paused. One worker is let through to probe it. Blocks permanently
+        while draining."""
+        if self._draining:
+            await asyncio.get_running_loop().create_future()
+        if self.flow.pause is not None:
+            await self.flow.wait_until_open()
+
+    async def _try_alone(self, batch: Batch, task: asyncio.Task[Any]) -> None:
+        """Tries a delivery that was under way in two crashes while no other suspect is: a third crash then parks the
+        one that caused it, not its neighbours."""
+        try:
+            await self._suspects.acquire()
+        except asyncio.CancelledError:
+            self._release(batch)
+            raise
+        try:
+            await self._try_in_turn(batch, task)
+        finally:
+            last = self.outcomes.flush()
+            if last is None or last.done():
+                self._suspects.release()
+            else:  # it is under way until its outcome is on disk
+                last.add_done_callback(lambda _: self._suspects.release())
+
+    async def _try_in_turn(self, batch: Batch, task: asyncio.Task[Any]) -> None:
+        """One attempt, when the target's concurrency and rate limit let it through."""
+        slot: int | None = None
+        try:
+            try:
+                slot = await self._slots.acquire()
+                await self._rate_limit.acquire()
+                if self.settings.expiry_suspended and batch.rows[0].attempts:
+                    await self._suspended_retries.acquire()
+            except asyncio.CancelledError:
+                self._release(batch)
+                raise
+            if self._draining or self.flow.is_paused:
+                self._requeue(batch)
+                return
+            await self._attempt(batch, task)
+        finally:
+            if slot is not None:
+                self._slots.release(slot)
+
+    async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
+        """Sends a batch, and hands the outcome of each of its deliveries to the store."""
+        outcomes, started = self.outcomes, self._context.clock.now()
+        erased = self._context.store.erased_deliveries
+        for row in batch.rows:
+            if row.expires is not None or row.crashes or row.maybe_received or (erased and row.row in erased):
+                batch = self._without_ended(batch, started)
+                if not batch.rows:
+                    return
+                break
+        outcomes.begin(batch.rows)
+        self._under_way += 1
+        try:
+            results = await self._grouping.send(batch, task)
+        except asyncio.CancelledError:
+            if task.cancelling():  # the lane ends or is opened anew
+                self._interrupt(batch, started)
+                raise
+            error = MaybeSent("the target was cancelled by its own library")
+            self._grouping.failed(batch, error, started, outcomes)
+        except FAULTS as error:
+            record = partial(self._grouping.failed, batch, error, started, outcomes)
+            await outcomes.record_masked(batch.rows, repeat(error), record)
+        else:
+            if self._context.hidden_values.mask() is None:
+                outcomes.answered(batch.rows, results, started)
+            else:
+                await outcomes.record_masked(
+                    batch.rows, results, partial(outcomes.answered, batch.rows, results, started)
+                )
+        finally:
+            self._under_way -= 1
+            if self._draining:
+                self._notify_if_idle()
+
+    def _interrupt(self, batch: Batch, started: float) -> None:
+        """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
+        known = sorted(batch.results)
+        self.outcomes.answered([batch.rows[at] for at in known], [batch.results[at] for at in known], started)
+        for at, row in enumerate(batch.rows):
+            if at not in batch.results:
+                self.outcomes.interrupted(row)
+
+    def _without_ended(self, batch: Batch, now: float) -> Batch:
+        """The deliveries that may be sent. A batch that its target may have already does not expire, and a repeat
+        without its erased members keeps its id."""
+        may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
+        rows = [row for row in batch.rows if self.outcomes.may_send(row, now, may_expire=may_expire)]
+        if len(rows) == len(batch.rows):
+            return batch
+        erased = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
+        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased == len(batch.rows)
+        return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
+
+    def _requeue(self, batch: Batch) -> None:
+        """Puts a batch that was not tried back at the front of the queue."""
+        for row in reversed(batch.rows):
+            self.queue.requeue(row)
+
+    def _release(self, batch: Batch) -> None:
+        """Drops the deliveries from memory, so that they are read again from the store."""
+        for row in batch.rows:
+            self.queue.release(row)
+        self.queue.refresh()
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the target is open and the lane takes new deliveries."""
+        return self.connection.target is not None and not self._draining
+
+    def admits_for_group(self) -> bool:
+        """Whether a delivery of a group may be tried here now. True while paused when it is time for a probe."""
+        return self.is_connected and self.flow.admit_for_group()
+
+    async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+        """Sends a delivery of a group that this target is a member of, within the rate limit of this target."""
+        self._under_way += 1
+        try:
+            await self._rate_limit.acquire()
+            if self.connection.target is None:
+                raise Unavailable("it was closed in the meantime")
+            return await self._grouping.sender.send(row, task)
+        finally:
+            self._under_way -= 1
+            self._notify_if_idle()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is under way and every outcome is on disk."""
+        return self._under_way == 0 and self.outcomes.is_idle
+
+    def _notify_if_idle(self) -> None:
+        if self._draining and self.is_idle:
+            self._idle.set()
+
+    def close(self) -> None:
+        """Takes no new deliveries from now on."""
+        self._draining = True
+        self._grouping.close()
+
+    async def drain(self) -> None:
+        """Closes the lane and returns when all running attempts have ended and are committed. Other deliveries stay in
+        the store."""
+        self.close()
+        while not self.is_idle:
+            self._idle.clear()
+            await self._idle.wait()
+        await self.queue.stop()

@@ -1,0 +1,143 @@
+"""The dependencies that all lanes of a bus share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, tzinfo
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.config.model import Config, ReplySpec
+from esb.config.policies.retry import RetryPolicy
+from esb.engine.delivery.flow_control import PauseStore
+from esb.engine.delivery.hidden_values import HiddenValues
+from esb.engine.delivery.target_limits import TargetLimits
+from esb.engine.routing.reply_correlation import PendingReplies
+from esb.engine.routing.spans import Tracer
+from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
+from esb.engine.store.store import Store
+from esb.message.masking import Mask
+from esb.plugin.remote_steps import ROUTE_PREFIX
+from esb.plugin.watchdog import Watchdog
+
+
+class DeliveryCounters(Protocol):
+    """Counts deliveries for the metrics. The accounting of the store does not depend on it."""
+
+    def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
+
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None: ...
+
+    def failed(self, route: str, target: str, kind: str, /) -> None: ...
+
+    def ended(self, route: str, target: str, state: str, /) -> None: ...
+
+
+class Outcomes(Protocol):
+    """Stores the outcomes of a lane, and records which deliveries are under way."""
+
+    def settle(self, settlement: Settlement, /) -> asyncio.Future[SettlementResult]: ...
+
+    def begin(self, rows: Sequence[StoredDelivery], /) -> Sequence[int]: ...
+
+    def end(self, slots: Iterable[int], /) -> None: ...
+
+
+class DeliveryQueue(Protocol):
+    """The deliveries of one lane: the due rows of the outbox, or the deliveries from a broker."""
+
+    async def next(self) -> StoredDelivery: ...
+
+    def next_ready(self) -> StoredDelivery | None: ...
+
+    def take_ready(self, count: int, /) -> list[StoredDelivery]: ...
+
+    async def rest_of_batch(self, row: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]: ...
+
+    def arrival(self) -> asyncio.Event: ...
+
+    def requeue(self, row: StoredDelivery, /) -> None: ...
+
+    def release(self, row: StoredDelivery, /) -> None: ...
+
+    def release_all(self, rows: Sequence[StoredDelivery], /) -> None: ...
+
+    def reschedule(self) -> None: ...
+
+    def refresh(self) -> None: ...
+
+    async def stop(self) -> None: ...
+
+    async def run(self) -> None: ...
+
+    @property
+    def in_memory(self) -> int: ...
+
+    @property
+    def idle(self) -> bool: ...
+
+
+class LocalOutcomes:
+    """Writes outcomes to the store of this node."""
+
+    def __init__(self, store: Store) -> None:
+        self.settle, self.settle_all, self.end = store.settle, store.settle_all, store.inflight.leave_all
+        self._enter = store.inflight.enter_deliveries
+
+    def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
+        return self._enter([row.row for row in rows])
+
+
+class LaneContext(Struct, frozen=True, kw_only=True):
+    """`enqueue` passes on deliveries that became due; `on_reply` continues messages that wait for the outcome of a
+    request; `replies` are the reply settings of routes whose senders wait; `policies` are the retry policies of routes
+    that have their own; `health` reports the state of a component; `zone` is the time zone of opening hours;
+    `keeps_sent` returns whether a route stores the records of its requests."""
+
+    store: Store
+    pause_store: PauseStore
+    outcomes: Outcomes
+    clock: Clock
+    counters: DeliveryCounters
+    pending_replies: PendingReplies
+    replies: Mapping[str, ReplySpec]
+    policies: Mapping[str, RetryPolicy]
+    enqueue: Callable[[Any], None]
+    on_reply: Callable[[StoredDelivery], None]
+    mask: Mask
+    hidden_values: HiddenValues
+    health: Callable[[str, str, str], None]
+    watchdog: Watchdog
+    limits: TargetLimits
+    keeps_sent: Callable[[str], bool]
+    zone: tzinfo = UTC
+    tracer: Tracer | None = None
+
+
+def replies_of(config: Config) -> dict[str, ReplySpec]:
+    """The reply settings of each route whose senders wait for an outcome. Requests between routes have the key
+    `route:NAME`."""
+    asked = {
+        f"{ROUTE_PREFIX}{route.name}": route.call_reply
+        for route in config.routes.values()
+        if route.call_reply.kind == "from"
+    }
+    return asked | {
+        route.name: source.reply
+        for route in config.routes.values()
+        for source in route.sources
+        if source.reply.kind != "stored"
+    }
+
+
+def policies_of(config: Config) -> dict[str, RetryPolicy]:
+    """The retry policies of routes that have their own."""
+    return {route.name: config.retry[route.retry] for route in config.routes.values() if route.retry is not None}
+
+
+def keeps_sent(config: Config, route: str) -> bool:
+    """Whether the deliveries of a route store the records of their requests."""
+    return config.routes.get(route, config.defaults).retain.sent != 0.0

@@ -1,0 +1,84 @@
+"""Puts the lane of a target together from its parts. Start here to see which parts a lane has."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from esb.config.model import Config, TargetSpec
+from esb.engine.delivery.batch_body import joiner_for
+from esb.engine.delivery.batch_deliveries import BatchDeliveries, BatchResults
+from esb.engine.delivery.connection import TargetConnection
+from esb.engine.delivery.delivery_builder import DeliveryBuilder, compile_templates
+from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings, TargetFailurePolicy
+from esb.engine.delivery.flow_control import FlowControl
+from esb.engine.delivery.grouping import Grouping, SingleDeliveries
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.engine.delivery.outage import OutageMonitor
+from esb.engine.delivery.outcomes import OutcomeWriter
+from esb.engine.delivery.pipelining import MIN_CONCURRENCY, PipelinedDeliveries
+from esb.engine.delivery.sender import DirectSender, Sender
+from esb.engine.delivery.target_group import TargetGroup
+from esb.engine.delivery.target_limits import LocalLimits
+from esb.engine.routing.component_services import BusServices
+from esb.features.counters.numbering import Numberer
+from esb.features.shadow.shadow_comparison import answer_reader
+from esb.features.tracing.attempt_spans import TracedGrouping
+from esb.plugin import blocking_adapter
+
+
+def make_lane(
+    spec: TargetSpec,
+    config: Config,
+    services: BusServices,
+    queue: DeliveryQueue,
+    context: LaneContext,
+    *,
+    lanes: Mapping[str, Lane],
+    has_journal: bool,
+    key_owner: Sender | None = None,
+) -> Lane:
+    """A lane that does not run yet. `lanes` are all lanes of the bus, for a target that is a group of others. With
+    `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
+    message, when the target is that node's internal one."""
+    settings = LaneSettings(spec, config.retry[spec.retry], context.policies)
+    flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
+    component_context = services.context(spec, f"target.{spec.name}")
+    open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
+    connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers)
+    templates = compile_templates(spec, services.environment.compile_template)
+    builder = DeliveryBuilder(spec, templates, context.store, context.replies)
+    numberer = Numberer(spec, services)
+    sender: Sender = key_owner or DirectSender(connection, builder, numberer)
+    policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)
+    if spec.members:
+        sender = policy = TargetGroup(
+            settings, flow, connection, builder, context.store, lanes=lanes, has_journal=has_journal
+        )
+    grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
+    if key_owner is None and _may_pipeline(spec, context):
+        grouping = PipelinedDeliveries(
+            queue, sender, connection, builder, concurrency=spec.concurrency, needs_numberer=numberer.applies_to,
+            must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
+            appends="appends" in spec.traits and not policy.recorded_begins(),  # a crash would park all of them
+        )  # fmt: skip
+    if spec.batch is not None and not spec.members:
+        each = None if spec.batch.each is None else services.expression(spec.batch.each)
+        results = BatchResults(each, answer_reader(services.codec))
+        grouping = BatchDeliveries(
+            queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
+            spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, numberer=numberer,
+        )  # fmt: skip
+    if context.tracer is not None and key_owner is None:
+        grouping = TracedGrouping(grouping, context.tracer)
+    outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
+    outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
+    return Lane(settings, connection, flow, grouping, outcomes, context, numberer=numberer)
+
+
+def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
+    """Whether the deliveries of a target may be pipelined: no limit, group or tracer needs them one by one."""
+    if not spec.component.trusted or spec.members or spec.limit is not None or context.tracer is not None:
+        return False
+    return "appends" in spec.traits or (isinstance(context.limits, LocalLimits) and spec.concurrency >= MIN_CONCURRENCY)

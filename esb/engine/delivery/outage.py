@@ -1,0 +1,159 @@
+"""The default circuit breaker of a target, and the release of its retries when it works again.
+
+This circuit breaker puts off retries only. Each new delivery gets its first attempt, so that bad messages cannot stop a
+target that works. `open_after` replaces it by the one in `flow_control`, which pauses the target.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from typing import Final
+
+from esb.clock import sleep_or_event
+from esb.config.policies.retry import Failure
+from esb.engine.delivery.failure_policy import LaneSettings
+from esb.engine.delivery.flow_control import FAILURES_BEFORE_WARNING
+from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.engine.store.outbox import early_retries
+from esb.engine.store.records import StoredDelivery
+from esb.errors import StoreError
+
+log = logging.getLogger("esb.delivery")
+
+OPEN_AFTER_DELIVERIES: Final = 10
+"""Different deliveries that fail, without a success between them, before the circuit opens."""
+PROBE_INTERVAL_S: Final = 10.0
+"""Seconds between two probes. The interval is shorter at first, and grows by a second with each minute of a long
+outage."""
+MAX_DEFERRAL_S: Final = 300.0
+"""The longest time by which a retry is put off."""
+MIN_OUTAGE_S: Final = 10.0
+"""Failures within a shorter time are no outage: their retries are near, and an overloaded target needs the backoff."""
+RELEASE_INTERVAL_S: Final = 0.25
+FIRST_RELEASE_ROWS, MAX_RELEASE_ROWS = 10, 2000
+"""Rows that become due in one interval after an outage. The number doubles each time."""
+NOT_CONNECTED: Final = ("D411", "D412", "D413", "D414", "D415")
+"""Codes of failures that no message can cause."""
+
+
+class OutageMonitor:
+    """Follows the outcomes of one lane. `may_defer` is false where its deliveries wait in the stores of other nodes,
+    from which this one cannot release them."""
+
+    def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
+        self.is_open = False
+        self.is_reading = False
+        self._settings = settings
+        self._target = settings.spec.name
+        self._queue = queue
+        self._store = context.store
+        self._clock = context.clock
+        self._may_defer = may_defer and settings.spec.open_after is None
+        self._failed: set[str] = set()
+        self._failures = 0
+        self._began_at = self._answered_at = 0.0
+        self._recovered_at: float | None = None
+        self._changed = asyncio.Event()
+
+    def record_answer(self, now: float) -> None:
+        """The target has accepted or rejected a delivery. This ends an outage."""
+        self._answered_at = now
+        if not self._failures:
+            return
+        if self.is_open or (self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S):
+            self._recovered_at = now
+            self._changed.set()
+        self.is_open, self._failures = False, 0
+        self._failed.clear()
+
+    def record_failure(self, row: StoredDelivery, id: str, failure: Failure, now: float) -> None:
+        """Counts a failure of the delivery or batch `id`. A retry of a message that is older than the last answer does
+        not count, because the message may be the cause."""
+        if failure.kind == "permanent":
+            self.record_answer(now)
+            return
+        if row.attempts and row.accepted_at <= self._answered_at and failure.code not in NOT_CONNECTED:
+            return
+        self._began_at = self._began_at if self._failures else now
+        self._failures += 1
+        if not self.is_open and self._applies_to(row, failure):
+            self._failed.add(id)
+            if len(self._failed) >= OPEN_AFTER_DELIVERIES:
+                log.warning(
+                    "target %s: circuit open; one retry at a time tests it",
+                    self._target,
+                    extra={"event": "target.circuit_open"},
+                )
+                self.is_open = True
+                self._changed.set()
+
+    def deferred_until(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
+        """The time to which the open circuit puts off a retry. None near the end of a delivery's life."""
+        if not self.is_open or not self._applies_to(row, failure):
+            return None
+        policy = self._settings.policy_of(row)
+        wait = min(float(policy.transient.cap), MAX_DEFERRAL_S)
+        max_age = (policy.throttled if failure.kind == "throttled" else policy.transient).max_age
+        return None if age + wait > max_age or (row.expires is not None and now + wait > row.expires) else now + wait
+
+    def _applies_to(self, row: StoredDelivery, failure: Failure) -> bool:
+        """Whether a retry may be deferred. Not with a limited number of attempts: probes would use them up."""
+        is_temporary = failure.kind in ("transient", "unknown", "throttled") and failure.after is None
+        return self._may_defer and is_temporary and self._settings.policy_of(row).transient.attempts == "forever"
+
+    async def run(self) -> None:
+        """Probes while the circuit is open, and releases the retries after an outage. Runs until cancelled."""
+        while True:
+            try:
+                await self._restore()
+                while True:
+                    await self._step()
+            except StoreError as error:
+                log.warning("target %s: retries cannot be brought forward now: %s", self._target, error)
+                await self._clock.sleep(PROBE_INTERVAL_S)
+
+    async def _restore(self) -> None:
+        """Opens the circuit if an earlier lane has left retries that it had put off."""
+        if not self._store.has_waiting(self._target):
+            return
+        now, self.is_reading = self._clock.now(), True
+        try:
+            if await self._store.read(early_retries.next_deferred, self._target, now) is not None:
+                self.is_open, self._failures, self._began_at = True, 1, now
+        finally:
+            self.is_reading = False
+
+    async def _step(self) -> None:
+        self._changed.clear()
+        if self.is_open:
+            await sleep_or_event(self._clock, self._probe_interval(), self._changed)
+            if not self._store.has_waiting(self._target):
+                self.record_answer(self._answered_at)  # an operator has removed the deliveries, or they have ended
+            elif not self._changed.is_set():
+                await self._store.write(partial(early_retries.release_probe, target=self._target))
+                self._queue.refresh()
+        elif (until := self._recovered_at) is not None:
+            self._recovered_at = None
+            await self._release(until)
+        else:
+            await self._changed.wait()
+
+    def _probe_interval(self) -> float:
+        policy, lasted = self._settings.policy.transient, self._clock.now() - self._began_at
+        seconds = max(float(policy.first), min(lasted, PROBE_INTERVAL_S), lasted / 60)
+        return max(min(seconds, float(policy.cap)), RELEASE_INTERVAL_S)
+
+    async def _release(self, until: float) -> None:
+        """Makes the retries due in growing steps, the oldest first. Stops when the circuit opens again."""
+        after, limit = 0, FIRST_RELEASE_ROWS
+        while not self.is_open:
+            rows = await self._store.write(
+                partial(early_retries.release_failed, target=self._target, until=until, after=after, limit=limit)
+            )
+            if not rows:
+                return
+            self._queue.refresh()
+            after, limit = rows[-1], min(2 * limit, MAX_RELEASE_ROWS)
+            await self._clock.sleep(RELEASE_INTERVAL_S)

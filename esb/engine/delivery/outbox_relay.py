@@ -1,0 +1,404 @@
+"""Brings deliveries from the outbox to the lanes. Each target has a limited window of rows in memory; the others wait
+in the store."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+from itertools import groupby
+from operator import attrgetter
+
+from esb.clock import Clock, sleep_or_event
+from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
+from esb.engine.store.store import Store
+from esb.errors import StoreError
+from esb.features.cluster.store.cluster_keys import KEY_PENDING
+
+log = logging.getLogger("esb.delivery")
+
+MAX_ROWS = 2000
+"""Rows of one target in memory, including those that are under way or not committed yet."""
+
+MAX_BYTES = 8_000_000
+"""The size of their bodies. One row may always be in memory."""
+
+ROOM_WAIT_S = 0.1
+"""Seconds that a split waits for a crowded window. A target that needs longer gets its rows from the store."""
+
+BATCH_POLL_S = 0.005
+"""Seconds between two checks whether all deliveries of a batch are back."""
+
+READ_RETRY_S = 1.0
+"""Seconds before a failed read of the store is repeated."""
+
+_target_of = attrgetter("target")
+
+
+class ReadyRows:
+    """Rows in the order in which they are processed."""
+
+    def __init__(self) -> None:
+        self.rows: deque[StoredDelivery] = deque()
+        self._waiters: list[asyncio.Future[None]] = []
+        self._arrival = asyncio.Event()
+
+    def add(self, row: StoredDelivery) -> None:
+        """Adds a row at the end."""
+        self.rows.append(row)
+        self._wake()
+
+    def extend(self, rows: Sequence[StoredDelivery]) -> None:
+        """Adds rows at the end."""
+        self.rows.extend(rows)
+        self._wake(len(rows))
+
+    def requeue(self, row: StoredDelivery) -> None:
+        """Puts back a row that was not tried. It is the next one again."""
+        self.rows.appendleft(row)
+        self._wake()
+
+    async def next(self) -> StoredDelivery:
+        """The next row. Waits until there is one."""
+        while not self.rows:
+            taker: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._waiters.append(taker)
+            try:
+                await taker
+            except asyncio.CancelledError:
+                if taker in self._waiters:
+                    self._waiters.remove(taker)
+                elif not taker.cancelled():
+                    self._wake()
+                raise
+        return self.rows.popleft()
+
+    def next_ready(self) -> StoredDelivery | None:
+        """The next row, None when there is none now."""
+        return self.rows.popleft() if self.rows else None
+
+    def take(self, count: int) -> list[StoredDelivery]:
+        """The next rows that are there now, `count` at most."""
+        rows = self.rows
+        return [rows.popleft() for _ in range(min(count, len(rows)))]
+
+    def arrival(self) -> asyncio.Event:
+        """An event that is set when the next row is added."""
+        self._arrival.clear()
+        return self._arrival
+
+    def _wake(self, count: int = 1) -> None:
+        self._arrival.set()
+        while self._waiters and count:
+            taker = self._waiters.pop()  # the worker that ran last is still in the processor's cache
+            if not taker.done():
+                taker.set_result(None)
+                count -= 1
+
+
+class PrefetchWindow:
+    """The due rows of one target. New rows come directly from their commit while there is room and no older row waits
+    in the store; otherwise they are read from the store by due time. A row occupies its place until `release`."""
+
+    def __init__(self, target: str, store: Store, clock: Clock, rows: int = MAX_ROWS) -> None:
+        self.target = target
+        self._store = store
+        self._clock = clock
+        self._max_rows = rows
+        self._ready = ReadyRows()
+        self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
+        self.arrival, self.take_ready = self._ready.arrival, self._ready.take
+        self._sizes: dict[int, int] = {}
+        self._total_bytes = 0
+        self._more_in_store = True
+        self.reading = False
+        """True while due rows are being read from the store."""
+        self._paging = False
+        self._held_back: list[StoredDelivery] | None = None
+        """The new rows while older ones are being read, which they must not pass."""
+        self._removed_while_paging: set[int] = set()
+        self._to_read_again: set[int] = set()
+        self._removed_while_collecting: set[int] | None = None
+        self._changed = asyncio.Event()
+        self._half_empty = asyncio.Event()
+        self._is_too_slow = False
+
+    async def wait_for_room(self) -> bool:
+        """Waits a moment until half of the window is free. Returns False when the target is too slow for that; later
+        calls then return at once until it has caught up."""
+        if len(self._sizes) <= self._max_rows // 2 or self._more_in_store:
+            return True
+        if not self._is_too_slow:
+            self._half_empty.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ROOM_WAIT_S):
+                    await self._half_empty.wait()
+            self._is_too_slow = not self._half_empty.is_set()
+        return not self._is_too_slow
+
+    def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
+        """Adds as many rows as there is room for. The others wait in the store."""
+        if self._more_in_store:
+            self.refresh()
+        elif self._held_back is not None:
+            self._held_back += rows
+            if len(self._held_back) > self._max_rows:
+                self.refresh()
+        elif not self._add_while_room(rows):
+            self.refresh()
+
+    def _add_while_room(self, rows: Iterable[StoredDelivery]) -> bool:
+        """Adds the rows that are not in memory yet. Returns whether there was room for all."""
+        sizes, total, max_rows, has_room = self._sizes, self._total_bytes, self._max_rows, True
+        added = []
+        for row in rows:
+            if row.row in sizes:
+                continue
+            size = 0 if row.content is None else row.size
+            if sizes and (len(sizes) >= max_rows or total + size > MAX_BYTES):
+                has_room = False
+                break
+            sizes[row.row] = size
+            total += size
+            added.append(row)
+        if added:
+            self._total_bytes = total
+            self._ready.extend(added)
+        return has_room
+
+    def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Whether `enqueue` would add all of these rows, whose bodies are in memory."""
+        size = self._total_bytes + sum([row.size for row in rows])
+        return self._has_caught_up and len(self._sizes) + len(rows) <= self._max_rows and size <= MAX_BYTES
+
+    @property
+    def _has_caught_up(self) -> bool:
+        return not self._more_in_store and self._held_back is None
+
+    def _has_room(self, size: int) -> bool:
+        return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
+
+    def reserve_follower(self, row: StoredDelivery) -> bool:
+        """Reserves a row that is published together with an earlier one of the same order key, so that it is not read
+        again. Returns False when it is in memory already, or when there is no room."""
+        size = _bytes_in_memory(row)
+        if row.row in self._sizes or row.row in self._to_read_again or not self._has_room(size):
+            return False
+        self._sizes[row.row] = size
+        self._total_bytes += size
+        return True
+
+    def contains(self, row: StoredDelivery) -> bool:
+        """Whether the row is in memory. Its outcome may have arrived while it waited to be sent again."""
+        return row.row in self._sizes
+
+    def release(self, row: StoredDelivery) -> None:
+        """Frees the place of a row whose outcome is on disk, or which returns to the store."""
+        self.release_all((row,))
+
+    def release_all(self, rows: Sequence[StoredDelivery]) -> None:
+        """`release` for each row."""
+        numbers, half = [row.row for row in rows], self._max_rows // 2
+        before = len(self._sizes)
+        self._remove(numbers)
+        if self._to_read_again:
+            self._to_read_again.difference_update(numbers)
+        if len(self._sizes) <= half <= before:
+            self._is_too_slow = False
+            self._half_empty.set()
+        if self._more_in_store and len(self._ready.rows) < half:
+            self._changed.set()
+
+    def _remove(self, numbers: Sequence[int]) -> None:
+        sizes = self._sizes
+        for number in numbers:
+            self._total_bytes -= sizes.pop(number, 0)
+        if self._paging:
+            self._removed_while_paging.update(numbers)
+        if self._removed_while_collecting is not None:
+            self._removed_while_collecting.update(numbers)
+
+    async def rest_of_batch(self, first: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
+        """The other due rows of a batch that was sent before, and whether these are all that may still be sent. Waits
+        for rows whose last outcome is being written."""
+        while True:
+            self._removed_while_collecting = ended = set[int]()
+            try:
+                found, whole = await self._store.query(delivery_batches.read_batch, first.batch, self.target)
+            finally:
+                self._removed_while_collecting = None
+            others = [row for row in found if row.row != first.row]
+            ready = {row.row for row in self._ready.rows}
+            if all(row.row in ready or (row.row not in self._sizes and row.row not in ended) for row in others):
+                break
+            await asyncio.sleep(BATCH_POLL_S)
+        numbers = {row.row for row in others}
+        self._ready.rows = deque(row for row in self._ready.rows if row.row not in numbers)
+        for row in others:
+            if row.row not in ready:
+                self._sizes[row.row] = size = _bytes_in_memory(row)
+                self._total_bytes += size
+        return others, whole
+
+    def withdraw(self, number: int) -> bool:
+        """Prevents a row from being tried until `put_back`, so that its body can be changed in the store. Returns False
+        when it is under way."""
+        if number not in self._sizes:
+            self._sizes[number] = 0
+            return True
+        place = next((place for place, row in enumerate(self._ready.rows) if row.row == number), None)
+        if place is not None:
+            del self._ready.rows[place]
+        return place is not None
+
+    def put_back(self, number: int) -> None:
+        """Reads the row again from the store. A copy that was read before has the old body and must not be
+        published."""
+        self._remove((number,))
+        self._to_read_again.add(number)
+        self.refresh()
+
+    async def stop(self) -> None:
+        """Does nothing: all rows in memory are in the store as well."""
+
+    def reschedule(self) -> None:
+        """Notes a row's new due time, which may be earlier than the next read."""
+        self._changed.set()
+
+    def refresh(self) -> None:
+        """Reads the store soon, because other rows have become due."""
+        self._more_in_store = True
+        self._changed.set()
+
+    def clear(self) -> None:
+        """Removes all rows. The next lane of the target reads them from the store."""
+        self._ready.rows.clear()
+        self._sizes.clear()
+        if self._held_back:
+            self._held_back.clear()
+        self._total_bytes = 0
+        self.refresh()
+
+    @property
+    def in_memory(self) -> int:
+        """The number of rows, including those under way."""
+        return len(self._sizes)
+
+    @property
+    def rows(self) -> Collection[int]:
+        """The numbers of these rows."""
+        return self._sizes.keys()
+
+    @property
+    def idle(self) -> bool:
+        """Whether no row is in memory and none is due in the store."""
+        return not self._sizes and self._has_caught_up
+
+    async def run(self) -> None:
+        """Reads due rows, then sleeps until the next due time. Runs until cancelled."""
+        while True:
+            self.reading = True
+            try:
+                wait = await self._read_due()
+            except StoreError as error:
+                log.warning("target %s: the store cannot be read now: %s", self.target, error)
+                wait = READ_RETRY_S
+            finally:
+                self.reading = False
+            await self._wait_for_change(wait)
+
+    async def _read_due(self) -> float | None:
+        """Fills the window. Returns the seconds until the next row is due, None when only a change can make one due."""
+        self._changed.clear()
+        room = self._max_rows - len(self._sizes)
+        if room <= self._max_rows // 4 or self._total_bytes > MAX_BYTES // 2:
+            self._more_in_store = True  # read when there is room again: a retry may become due meanwhile
+            return None
+        now = self._clock.now()
+        await self._read_page(now, room)
+        if self._more_in_store:
+            return None if self._sizes else 0.0
+        following = await self._store.next_due(self.target, now)
+        return None if following is None else max(following - self._clock.now(), 0.001)
+
+    async def _read_page(self, now: float, room: int) -> None:
+        """Adds the next due rows, and behind them those that were committed meanwhile. These are added after a failed
+        read too: a row that cannot be read must not stop the target."""
+        rows: list[StoredDelivery] = []
+        newer: list[StoredDelivery] = []
+        self._held_back = newer if self._more_in_store else None
+        self._more_in_store, self._paging, more = False, True, False
+        try:
+            size = MAX_BYTES - self._total_bytes
+            rows, more = await self._store.read_due(self.target, now, room, self._sizes, size)
+        finally:
+            self._paging, self._held_back = False, None
+            # A row may have been added by `enqueue`, and even have been settled, while this read ran.
+            gone, self._removed_while_paging = self._removed_while_paging, set()
+            rows = [row for row in (rows if more else rows + newer) if row.row not in gone]
+            if not self._add_while_room(rows) or more:
+                self._more_in_store = True
+            if any(row.row in gone for row in newer):  # it may have become due again after its release
+                self.refresh()
+
+    async def _wait_for_change(self, seconds: float | None) -> None:
+        """Returns after a change or after that time."""
+        if seconds is None:
+            await self._changed.wait()
+            return
+        if not self._changed.is_set():
+            await sleep_or_event(self._clock, seconds, self._changed)
+
+
+def _bytes_in_memory(row: StoredDelivery) -> int:
+    """The body of a row in memory. A large body stays in its file and counts as 0."""
+    return 0 if row.content is None else row.size
+
+
+class OutboxRelay:
+    """Passes committed rows to the window of their target. `on_key_request` is called for a message whose idempotency
+    key another node decides on."""
+
+    def __init__(self, windows: dict[str, PrefetchWindow]) -> None:
+        self.windows = windows
+        self.on_staged: Callable[[NewMessage], None] = lambda message: None
+        self.on_key_request: Callable[[], None] = lambda: None
+        """Called for a message that waits for the decision on its idempotency key."""
+
+    def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
+        """Passes on the rows of one commit in order. A row without a window stays in the store."""
+        for target, some in groupby(rows, _target_of):
+            window = self.windows.get(target)
+            if window is not None:
+                window.enqueue(some)
+
+    async def wait_for_room(self, targets: Iterable[str]) -> bool:
+        """Lets fast targets catch up, so that their next rows need not be read from the store again. Returns False when
+        one of them is too slow for that."""
+        for target in targets:
+            window = self.windows.get(target)
+            if window is not None and not await window.wait_for_room():
+                return False
+        return True
+
+    def schedule(self, target: str) -> None:
+        """Notifies the window of a new row that is due later."""
+        window = self.windows.get(target)
+        if window is not None:
+            window.reschedule()
+
+    def on_stored(self, message: NewMessage, stored: Stored) -> None:
+        """A message is on disk: its deliveries go to the lanes. A message whose planning is not finished goes to
+        `on_staged`."""
+        rows = stored.deliveries
+        if len(rows) > 1:
+            self.enqueue(rows)
+        elif rows and (window := self.windows.get(rows[0].target)) is not None:
+            window.enqueue(rows)
+        if message.stage == KEY_PENDING:
+            self.on_key_request()
+        elif has_unplanned((message,)) and not stored.duplicate:
+            self.on_staged(message)

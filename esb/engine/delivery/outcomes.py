@@ -1,0 +1,501 @@
+"""The outcome of each attempt: decided by the failure policy, written to the store, and passed on to the sender that
+waits for it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import groupby
+from operator import attrgetter
+from typing import Any, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
+from esb.engine.delivery.delivery_builder import NeedsAttention
+from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings
+from esb.engine.delivery.flow_control import FlowControl
+from esb.engine.delivery.hidden_values import may_repeat_values, with_deliveries, without_origin
+from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
+from esb.engine.delivery.outage import OutageMonitor
+from esb.engine.delivery.sender import NotAttempted
+from esb.engine.delivery.sent_record import SentRecorder
+from esb.engine.metrics import NullCounters
+from esb.engine.routing.log_extras import about_delivery
+from esb.engine.routing.masked_text import masked_error
+from esb.engine.routing.probe_mark import is_marked
+from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
+from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
+from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
+from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
+from esb.features.shadow.shadow_comparison import answer_to_compare
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
+from esb.message.exchange import Exchange
+from esb.message.masking import Mask
+from esb.plugin.interfaces import Receipt, Reply
+from esb.plugin.remote_steps import Answer
+
+log = logging.getLogger("esb.delivery")
+attempts_log = logging.getLogger("esb.delivery.attempts")
+"""One line for each failed attempt, which the journal has too. `logging_setup` leaves them out."""
+
+WRITE_RETRY_S = 1.0
+"""Seconds before a failed commit of an outcome is repeated."""
+
+ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
+
+_NOT_SENT = ("no-value", "damaged body")
+"""The reasons for parking a delivery before its target has got anything."""
+
+_UNCOUNTED = NullCounters()
+
+_outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
+"""Successful deliveries of a lane that are equal in these fields and in their receipt have the same outcome."""
+
+
+class BatchFailure(Struct, frozen=True):
+    """The weight of a failed delivery of a batch. With an `id` the whole batch failed: that is one failure of
+    the target, held against it where `counts` is true, and `mask` hides the secrets of all its bodies. A delivery that
+    was rejected by itself leaves the batch: `leaves_batch`. Without `keeps_evidence` the response is not stored."""
+
+    id: str = ""
+    counts: bool = True
+    mask: Mask | None = None
+    leaves_batch: bool = False
+    keeps_evidence: bool = True
+
+
+ALONE = BatchFailure()
+REJECTED_APART = BatchFailure(leaves_batch=True)
+
+
+class OutcomeWriter:
+    """Writes the outcomes of one lane. `on_idle` is called when no write is left."""
+
+    def __init__(
+        self,
+        settings: LaneSettings,
+        policy: FailurePolicy,
+        flow: FlowControl,
+        queue: DeliveryQueue,
+        context: LaneContext,
+        outage: OutageMonitor,
+    ) -> None:
+        self.outage = outage
+        self.policy = policy
+        self.on_idle: Callable[[], None] = lambda: None
+        self._settings = settings
+        self._flow = flow
+        self._queue = queue
+        self._context = context
+        self._inflight_slots: dict[int, int] = {}
+        self._uncommitted = 0
+        self._newest: asyncio.Future[Any] | None = None
+        self._collected: list[Settlement] = []
+        self._store = context.outcomes if isinstance(context.outcomes, LocalOutcomes) else None
+        self._recorder = SentRecorder()
+        self._message_mask: Mask | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every outcome is on disk."""
+        return self._uncommitted == 0
+
+    @property
+    def under_way(self) -> Collection[int]:
+        """The rows of the attempts whose outcomes are not on disk yet."""
+        return self._inflight_slots.keys()
+
+    def flush(self) -> asyncio.Future[Any] | None:
+        """Hands the collected outcomes to the store. Returns the newest write."""
+        if self._store is not None and self._collected:
+            settlements, self._collected = self._collected, []
+            self._newest = self._store.settle_all(settlements)
+            self._newest.add_done_callback(partial(self._all_committed, settlements))
+        return self._newest
+
+    def begin_write(self) -> None:
+        """Counts another write of this lane as running, until `end_write`."""
+        self._uncommitted += 1
+
+    def end_write(self) -> None:
+        """Ends a write, whether it succeeded or not."""
+        self._uncommitted -= 1
+        if not self._uncommitted:
+            self.on_idle()
+
+    def begin(self, rows: Sequence[StoredDelivery]) -> None:
+        """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
+        next start knows by it that the target may have the delivery."""
+        for place, slot in enumerate(self._context.outcomes.begin(rows)):
+            self._inflight_slots[rows[place].row] = slot
+
+    def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
+        """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
+        is parked, where an operator has to decide."""
+        if row.row in self._context.store.erased_deliveries:
+            self.settle(Settlement(delivery=row, state="dropped", reason="erased", counts=False))
+            return False
+        if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
+            self.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
+            return False
+        if (row.crashes or row.maybe_received) and self.policy.parks_unknown(row):
+            self._park(row, ENDED_DURING_ATTEMPT)
+            return False
+        return True
+
+    def answered(
+        self, rows: Sequence[StoredDelivery], results: Sequence[Receipt | Exception | None], started: float
+    ) -> None:
+        """Records the results of an attempt. A delivery is delivered unless its result is an error."""
+        ended = self._context.clock.now()
+        if len(rows) == 1:
+            self._answered_one(rows[0], results[0], started, ended)
+            return
+        at = 0
+        for (result, _), run in groupby(zip(results, list(map(_outcome_key, rows)), strict=True)):
+            alike = rows[at : at + len(list(run))]
+            at += len(alike)
+            if len(alike) > 1 and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
+                self._delivered_all(alike, result, started, ended)
+                continue
+            for row in alike:
+                self._answered_one(row, result, started, ended)
+
+    async def record_masked(
+        self, rows: Sequence[StoredDelivery], results: Iterable[object], record: Callable[[], None]
+    ) -> None:
+        """Calls `record` when the hidden values are known that the errors among the results may repeat. It is called
+        also when the search is cancelled."""
+        hidden = self._context.hidden_values
+        mask, pairs = hidden.mask(), zip(rows, results, strict=False)
+        failed = [row for row, result in pairs if isinstance(result, BaseException) and may_repeat_values(row, result)]
+        if mask is None or not failed:
+            record()
+            return
+        known = None
+        try:
+            known = await hidden.read(mask, failed)
+        finally:
+            self._message_mask = known or without_origin(mask, failed)
+            try:
+                record()
+            finally:
+                self._message_mask = None
+
+    def _is_awaited(self, row: StoredDelivery) -> bool:
+        is_taken = row.is_request or RESPONSE_ROUTE_KEY in row.values
+        return is_taken or reply_spec_for(self._context.replies, row) is not None
+
+    def _answered_one(
+        self, row: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
+    ) -> None:
+        if isinstance(result, Exception):
+            self.failed(row, result, started, REJECTED_APART)
+            return
+        context = self._context
+        self._flow.record_success()
+        self.outage.record_answer(ended)
+        if not is_marked(row.headers):
+            context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
+        is_request = row.is_request
+        spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
+        reply = None if spec is None else delivered_reply(spec, row.uid, result)
+        exchange, recorder = self._take_exchange(row)
+        keeps_sent = context.keeps_sent(row.route)
+        settlement = Settlement(
+            delivery=row,
+            state="delivered",
+            note="" if result is None else recorder.note(result.note),
+            reply=None if reply is None else encode_reply(reply),
+            decides=spec is None or spec.target is not None,
+            answer=_answer_of(result) if is_request else None,
+            shadow_answer=answer_to_compare(row, "delivered", result) if row.values else None,
+            sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
+        )
+        if RESPONSE_ROUTE_KEY in row.values and result is not None and result.reply is not None:
+            settlement = replace(settlement, response=encode_reply(result.reply))
+        if spec is None and not is_request:
+            self._collect((settlement,))
+        else:
+            self.settle(settlement, reply)
+
+    def _delivered_all(
+        self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
+    ) -> None:
+        """`_answered_one` for successful deliveries with equal outcomes for which no sender waits."""
+        context, first = self._context, rows[0]
+        self._flow.record_success()
+        self.outage.record_answer(ended)
+        if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
+            context.counters.delivered_all(first.route, first.target, ended - started, waited)
+        exchange, recorder = self._take_exchange(first)
+        note = "" if receipt is None else recorder.note(receipt.note)
+        shadow_answer = answer_to_compare(first, "delivered", receipt)
+        sent: Mapping[int, bytes] = {}
+        if exchange is not None and context.keeps_sent(first.route):
+            sent = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
+        settlements = []
+        for row in rows:
+            row.exchange = None
+            settlements.append(
+                Settlement(
+                    delivery=row, state="delivered", note=note, shadow_answer=shadow_answer, sent=sent.get(row.size)
+                )
+            )
+        self._collect(settlements)
+
+    def _collect(self, settlements: Sequence[Settlement]) -> None:
+        """Collects successes for which no sender waits. The successes of one turn of the event loop are written
+        together."""
+        if self._store is None:  # over a broker each has a receipt of its own
+            for settlement in settlements:
+                self.settle(settlement)
+            return
+        if not self._collected:
+            self._uncommitted += 1
+            asyncio.get_running_loop().call_soon(self.flush)
+        self._collected += settlements
+
+    def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
+        """Decides the consequence of a failure, and stores the attempt with its outcome."""
+        if isinstance(error, (NeedsAttention, BodyDamaged)):
+            self._park(row, str(error))
+            return
+        if isinstance(error, NotAttempted):
+            self._postpone(row, error)
+            return
+        now = self._context.clock.now()
+        (exchange, recorder), fields = self._take_exchange(row), batch.mask or self.mask_for(row)
+
+        def mask(text: str) -> str:
+            return fields.text(recorder.without_secrets(text))
+
+        failure = classify(error)
+        failure = replace(failure, text=mask(failure.text))
+        self._counters(row).failed(row.route, row.target, failure.kind)
+        self._log_failure(row, failure, error, fields)
+        evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
+        attempt = AttemptRecord(
+            n=row.attempts + 1,
+            at=now,
+            kind=failure.kind,
+            code=failure.code,
+            place=f"target.{row.target}",
+            params=_evidence(error, evidence, mask),
+            ms=(now - started) * 1000,
+        )
+        age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
+        history = History(batch.id or row.id, row.attempts + 1, age)
+        disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
+        self.outage.record_failure(row, history.id, failure, now)
+        later = self.outage.deferred_until(row, failure, age, now)
+        if later is not None and isinstance(disposition, RetryAt) and disposition.at > now:
+            disposition = RetryAt(max(disposition.at, later))
+            attempt = replace(attempt, params={**attempt.params, CIRCUIT_OPEN: True})
+        elif failure.after is not None:
+            attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
+        sent = recorder.record(row, exchange, started, None, evidence) if self._context.keeps_sent(row.route) else None
+        refusal = None
+        if isinstance(error, Rejected) and error.answer_type and not batch.id:
+            refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
+        outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
+        self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
+
+    def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
+        """The exchange of the attempt that has ended, and its recorder. Removes the response from the row."""
+        exchange, row.exchange = row.exchange, None
+        self._recorder.prepare(exchange, self._context.mask.secret_values())
+        return exchange, self._recorder
+
+    def interrupted(self, row: StoredDelivery) -> None:
+        """Records a cancelled attempt: the target may have the delivery."""
+        now = self._context.clock.now()
+        attempt = self.policy.interrupted(row, now)
+        if self.policy.parks_unknown(row):
+            self._park(row, "outcome unknown: the delivery was interrupted when the bus stopped", attempt)
+            return
+        outcome = Settlement(
+            delivery=row, state="due", due=now, counts=False, maybe_sent=True, reason="interrupted", attempt=attempt
+        )
+        self.settle(outcome)
+
+    def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
+        """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
+        now, policy = self._context.clock.now(), self._settings.policy_of(row).transient
+        wait = min(max(float(policy.first), now - (row.since or row.accepted_at)), float(policy.cap))
+        self.settle(Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error)))
+
+    def _park(self, row: StoredDelivery, reason: str, attempt: AttemptRecord | None = None) -> None:
+        """Leaves the delivery to an operator."""
+        self._counters(row).ended(row.route, row.target, "parked")
+        log.warning(
+            "%s of route %s is parked: %s",
+            row.id,
+            row.route,
+            self.mask_for(row).text(reason)[:300],
+            extra=about_delivery(row, "delivery.parked"),
+        )
+        outcome = Settlement(
+            delivery=row, state="parked", reason=reason, counts=False, maybe_sent=not reason.startswith(_NOT_SENT),
+            when_stuck=self._settings.spec.when_stuck, attempt=attempt,
+        )  # fmt: skip
+        self.settle(outcome)
+
+    def _decide(
+        self,
+        row: StoredDelivery,
+        failure: Failure,
+        disposition: Disposition,
+        attempt: AttemptRecord,
+        batch: BatchFailure,
+        refusal: Reply | None,
+    ) -> tuple[Settlement, Reply | None]:
+        """The outcome of a failed attempt, and the reply to a sender that waits. `refusal` is the target's own."""
+        reply, maybe_sent = None, failure.kind == "unknown"
+        match disposition:
+            case RetryAt(at=at):
+                outcome = Settlement(
+                    delivery=row, state="due", due=at, attempt=attempt, maybe_sent=maybe_sent, reason=failure.code
+                )
+            case Dead(reason=reason):
+                waits = not row.is_request and reply_spec_for(self._context.replies, row) is not None
+                reply = (refusal or failed_reply(row.uid, "dead", reason)) if waits else None
+                outcome = self._final(row, "dead", reason, attempt, reply, maybe_sent=maybe_sent)
+            case Park(reason=reason):
+                outcome = self._final(row, "parked", reason, attempt, None, maybe_sent=maybe_sent)
+            case PauseTarget(at=at, probe=probe, reason=reason):
+                outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
+                if batch.counts:
+                    self._flow.record_refused_login(batch.id or row.uid, probe, reason)
+        return outcome, reply
+
+    def _final(
+        self,
+        row: StoredDelivery,
+        state: Literal["dead", "parked"],
+        reason: str,
+        attempt: AttemptRecord,
+        reply: Reply | None,
+        *,
+        maybe_sent: bool,
+    ) -> Settlement:
+        self._counters(row).ended(row.route, row.target, state)
+        log.warning(
+            "%s of route %s is %s: %s",
+            row.id,
+            row.route,
+            state,
+            reason[:300],
+            extra=about_delivery(row, f"delivery.{state}", attempt.code),
+        )
+        return Settlement(
+            delivery=row,
+            state=state,
+            reason=reason,
+            attempt=attempt,
+            maybe_sent=maybe_sent,
+            when_stuck=self._settings.spec.when_stuck,
+            reply=None if reply is None else encode_reply(reply),
+            shadow_answer=answer_to_compare(row, state, reason=reason),
+        )
+
+    def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
+        """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
+        self._uncommitted += 1
+        self._newest = self._context.outcomes.settle(settlement)
+        self._newest.add_done_callback(partial(self._committed, settlement, reply))
+
+    def _all_committed(
+        self, settlements: Sequence[Settlement], done: asyncio.Future[Sequence[SettlementResult]]
+    ) -> None:
+        """After a failure each outcome is written by itself, because one of them may be the cause."""
+        if not done.cancelled() and done.exception() is not None:
+            for settlement in settlements:
+                self.settle(settlement)
+        elif not done.cancelled():
+            context, slots = self._context, self._inflight_slots
+            rows = [settlement.delivery for settlement in settlements]
+            context.outcomes.end([slots.pop(row.row, 0) for row in rows])
+            for row in rows:
+                self.policy.on_committed(row)
+            self._queue.release_all(rows)
+            if promoted := [row for settled in done.result() for row in settled.promoted]:
+                context.enqueue(promoted)
+        self.end_write()
+
+    def _committed(self, settlement: Settlement, reply: Reply | None, done: asyncio.Future[SettlementResult]) -> None:
+        self.end_write()
+        if done.cancelled():
+            return
+        error = done.exception()
+        if error is not None:
+            if not isinstance(error, StoreError):
+                log.error(
+                    "the outcome of %s could not be saved",
+                    settlement.delivery.id,
+                    exc_info=error,
+                    extra=about_delivery(settlement.delivery, "outcome.unsaved"),
+                )
+            asyncio.get_running_loop().call_later(WRITE_RETRY_S, self.settle, settlement, reply)
+            return
+        row, settled, context = settlement.delivery, done.result(), self._context
+        context.outcomes.end((self._inflight_slots.pop(row.row, 0),))
+        self.policy.on_committed(row)
+        self._queue.release_all((row,))
+        if settlement.state == "due":
+            self._queue.reschedule()
+        if settled.promoted:
+            context.enqueue(settled.promoted)
+        if row.is_request:
+            if settlement.state != "due":
+                context.on_reply(row)
+        elif context.replies:
+            context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
+
+    def mask_for(self, *rows: StoredDelivery) -> Mask:
+        """Hides the secrets in errors and notes about deliveries: an error may repeat hidden values of their bodies."""
+        return with_deliveries(self._message_mask or self._context.hidden_values.mask() or self._context.mask, rows)
+
+    def _counters(self, row: StoredDelivery) -> DeliveryCounters:
+        """Updates the business metrics. Test messages are not counted."""
+        return _UNCOUNTED if is_marked(row.headers) else self._context.counters
+
+    def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException, mask: Mask) -> None:
+        if failure.kind == "fault":
+            self._context.health(f"target.{row.target}", "degraded", f"plugin fault: {failure.text[:200]}")
+            log.error(
+                "target %s: error in its plugin for %s",
+                row.target,
+                row.id,
+                exc_info=masked_error(error, mask),
+                extra=about_delivery(row, "plugin.fault", failure.code),
+            )
+        else:
+            attempts_log.info(
+                "target %s: %s of %s: %s",
+                row.target,
+                failure.kind,
+                row.id,
+                failure.code,
+                extra=about_delivery(row, "attempt.failed", failure.code),
+            )
+
+
+def _answer_of(receipt: Receipt | None) -> Answer:
+    """The target's response, as the reply to the message that sent the request."""
+    reply = None if receipt is None else receipt.reply
+    if reply is None:
+        return Answer(reason="it accepts messages, but does not respond", taken=True)
+    return Answer(status=reply.status, body=reply.body, media_type=reply.media_type)
+
+
+def _evidence(error: BaseException, evidence: bytes, mask: Callable[[str], str]) -> Mapping[str, Any]:
+    """The target's response, for the record of the attempt: at most 4 kB, without secrets."""
+    params = {"text": mask(describe(error)[:4096])[:500]}
+    if evidence:
+        params["evidence"] = mask(evidence[:8192].decode("utf-8", "replace"))[:4096]
+    return params

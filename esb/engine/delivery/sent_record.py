@@ -1,0 +1,153 @@
+"""Makes the stored record of an attempt. Logins and secrets are removed here, irreversibly. The values of hidden fields
+stay, as they do in bodies, and are masked when they are shown."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.store.records import SentRecord, StoredDelivery
+from esb.message.delivery_marks import planned_values
+from esb.message.exchange import Exchange
+from esb.message.masking import spellings_of
+from esb.plugin.interfaces import Reply
+from esb.redaction import HIDDEN, MIN_SECRET_CHARS, is_login_header, mask_login
+
+MAX_ANSWER_BYTES: Final = 16_000
+"""Bytes of a response that are kept."""
+MAX_NOTE_CHARS: Final = 1024
+
+_pack = msgspec.msgpack.Encoder(enc_hook=str).encode
+_NO_EXCHANGE: Final = Exchange()
+
+
+class SentRecorder:
+    """Makes the records and the notes of the attempts of one lane. Each attempt begins with `prepare`."""
+
+    __slots__ = ("_headers", "_last_note", "_login_names", "_secrets", "_secrets_of", "_sent_headers")
+
+    def __init__(self) -> None:
+        self._sent_headers: Mapping[str, str] = {}
+        self._login_names: Collection[str] = ()
+        self._headers: Mapping[str, str] = {}
+        self._secrets_of: tuple[frozenset[str], list[str]] = (frozenset(), [])
+        self._secrets: tuple[str, ...] = ()
+        self._last_note = ("", "")
+
+    def prepare(self, exchange: Exchange | None, secrets: frozenset[str]) -> None:
+        """Takes over the headers and the logins of an attempt. `secrets` are the values of `[secrets]`."""
+        exchange = exchange or _NO_EXCHANGE
+        logins = self._secrets_of[1]
+        if exchange.headers != self._sent_headers or exchange.logins != self._login_names:
+            self._sent_headers, self._login_names = exchange.headers, exchange.logins
+            self._headers, logins = _split_headers(exchange)
+        if (secrets, logins) != self._secrets_of:
+            self._secrets_of, self._secrets = (secrets, logins), _search_terms(secrets.union(logins))
+            self._last_note = ("", "")
+
+    def without_secrets(self, text: str) -> str:
+        """The text with `***` for each secret, and with escapes for characters that cannot be stored."""
+        for secret in self._secrets:
+            text = text.replace(secret, HIDDEN)
+        return text if text.isascii() else text.encode("utf-8", "backslashreplace").decode()
+
+    def answer(self, body: bytes) -> bytes:
+        """An answer of the target with `***` for each secret."""
+        for secret in self._secrets:
+            body = body.replace(_raw(secret), HIDDEN.encode())
+        return body
+
+    def note(self, text: str) -> str:
+        """The note of a receipt. An adapter may have cut it in the middle of a secret."""
+        if text != self._last_note[0]:
+            self._last_note = (text, self._clean_note(text))
+        return self._last_note[1]
+
+    def _clean_note(self, text: str) -> str:
+        text = self.without_secrets(text)
+        for secret in self._secrets:
+            at = text.rfind(secret[:MIN_SECRET_CHARS])
+            if at >= 0 and secret.startswith(text[at:]):
+                text = text[:at] + HIDDEN
+        return mask_login(text[:MAX_NOTE_CHARS])
+
+    def record(
+        self, row: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
+    ) -> bytes | None:
+        """The SentRecord in MessagePack; None when no adapter got the delivery."""
+        return None if exchange is None else self._record(row, exchange, at, reply, evidence)[1]
+
+    def record_all(
+        self, rows: Sequence[StoredDelivery], exchange: Exchange, at: float, reply: Reply | None
+    ) -> Mapping[int, bytes]:
+        """The records of deliveries that differ only in their size, by size."""
+        record, packed = self._record(rows[0], exchange, at, reply, b"")
+        sizes = {row.size for row in rows}
+        if record.size is None:
+            return dict.fromkeys(sizes, packed)
+        return {size: _pack(replace(record, size=size)) for size in sizes}
+
+    def _record(
+        self, row: StoredDelivery, exchange: Exchange, at: float, reply: Reply | None, evidence: bytes
+    ) -> tuple[SentRecord, bytes]:
+        status, answer = exchange.status, exchange.answer
+        if answer is None:
+            status, answer = (None, evidence) if reply is None else (reply.status, reply.body)
+        if exchange.batch or type(answer) is not bytes:
+            answer = b""  # the response to a batch is about other messages too
+        address = mask_login(exchange.address) if "@" in exchange.address else exchange.address
+        record = SentRecord(
+            at, address, self._headers, row.media, row.size if exchange.has_body else None, status,
+            answer[:MAX_ANSWER_BYTES], len(answer), exchange.batch, planned_values(row.values),
+        )  # fmt: skip
+        try:
+            packed = _pack(record)
+        except UnicodeEncodeError:
+            pass
+        else:
+            if not self._secrets or not (len(answer) > MAX_ANSWER_BYTES or self._has_secret(packed)):
+                return record, packed
+        record = self._clean(record, answer)
+        return record, _pack(record)
+
+    def _has_secret(self, packed: bytes) -> bool:
+        return any(_raw(secret) in packed for secret in self._secrets)
+
+    def _clean(self, record: SentRecord, answer: bytes) -> SentRecord:
+        """The record without secrets. The response is cut afterwards, so that no beginning of a secret is left."""
+        clean = self.without_secrets
+        return replace(
+            record,
+            address=clean(record.address),
+            headers={clean(name): clean(value) for name, value in record.headers.items()},
+            values={name: clean(value) for name, value in record.values.items()},
+            answer=self.answer(answer)[:MAX_ANSWER_BYTES],
+        )
+
+
+def _split_headers(exchange: Exchange) -> tuple[Mapping[str, str], list[str]]:
+    """The headers without logins, and the values of the logins without a scheme such as `Bearer`."""
+    if not exchange.logins and not any(map(is_login_header, exchange.headers)):
+        return exchange.headers, []
+    headers, logins = {}, []
+    for name, value in exchange.headers.items():
+        if name in exchange.logins or is_login_header(name):
+            logins.append(value.split(" ", 1)[-1])
+        else:
+            headers[name] = value
+    return headers, logins
+
+
+@lru_cache(maxsize=256)
+def _search_terms(secrets: frozenset[str]) -> tuple[str, ...]:
+    """Each spelling of each secret, the longest first."""
+    terms = {text for secret in secrets if len(secret) >= MIN_SECRET_CHARS for text in spellings_of(secret)}
+    return tuple(sorted(terms, key=len, reverse=True))
+
+
+def _raw(text: str) -> bytes:
+    return text.encode("utf-8", "replace")

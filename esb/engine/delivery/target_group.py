@@ -1,0 +1,221 @@
+"""A target that consists of several others: each delivery goes to one member, and to another one where that is safe."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.store import message_queries
+from esb.config.policies.retry import Disposition, ErrorClass, Failure, History, RetryAt
+from esb.engine.delivery.connection import TargetConnection
+from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
+from esb.engine.delivery.failure_policy import LaneSettings, TargetFailurePolicy
+from esb.engine.delivery.flow_control import FlowControl, Spans, intersection, total_seconds
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.sender import NotAttempted
+from esb.engine.store.records import AttemptRecord, StoredDelivery
+from esb.engine.store.store import Store
+from esb.errors import DeliveryError, MaybeSent
+from esb.plugin.interfaces import Receipt
+
+MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
+"""Failures of one member after which it certainly has not got the delivery."""
+NO_MEMBER, CUT_OFF, MEMBER_HOLDS = "D491", "D492", "D493"
+"""Error codes: no member can be tried; an attempt was cut off; the member that may have the delivery cannot be
+tried."""
+
+
+class Attempt(Struct, frozen=True):
+    """The member that a delivery is sent to. `repeated`: that member may have got it before."""
+
+    member: str
+    repeated: bool = False
+
+
+class TargetGroup:
+    """Sends the deliveries of a group to its members, and decides the consequences of their failures.
+
+    The members are lanes of their own, with their addresses, logins, limits and pauses; `lanes` are all lanes of the
+    bus. A delivery has the same id at each member. After an outcome that is not known, only the same member is asked
+    again, unless the members recognise each other's ids. The journal says which member that is; after a crash the
+    record of running attempts does. With `has_journal` the rows are those of this node's store.
+    """
+
+    def __init__(
+        self,
+        settings: LaneSettings,
+        flow: FlowControl,
+        connection: TargetConnection,
+        builder: DeliveryBuilder,
+        store: Store,
+        *,
+        lanes: Mapping[str, Lane],
+        has_journal: bool,
+    ) -> None:
+        self._settings = settings
+        self._flow = flow
+        self._own_policy = TargetFailurePolicy(settings, flow)
+        self._connection = connection
+        self._builder = builder
+        self._store = store
+        self._lanes = lanes
+        self._has_journal = has_journal
+        self._shares_ids = bool(settings.spec.option("share_ids"))
+        self._attempts: dict[str, Attempt] = {}
+        self._tried: dict[str, set[str]] = {}
+        self._inflight_slots: dict[str, int] = {}
+
+    async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+        """Sends to the first member that can be tried. Raises NotAttempted when there is none."""
+        inflight = self._store.inflight
+        member = self._lanes[await self._choose(row)]
+        slot = inflight.enter("member", _inflight_name(row, member.name))
+        if not slot:
+            raise self._not_attempted(
+                row, "too many deliveries are in progress to tell them apart after a crash", NO_MEMBER
+            )
+        self._inflight_slots[row.id] = slot
+        try:
+            receipt = await member.send_for_group(row, task)
+        except DeliveryError as error:
+            if not isinstance(error, MaybeSent):
+                inflight.leave(self._inflight_slots.pop(row.id))
+            raise
+        member.flow.record_success()
+        self._forget(row)
+        note = "" if receipt is None else receipt.note
+        return replace(receipt or Receipt(), note=f"at {member.name} {note}".rstrip())
+
+    def _not_attempted(self, row: StoredDelivery, reason: str, code: str) -> NotAttempted:
+        self._forget(row)
+        return NotAttempted(reason, code=code)
+
+    def _forget(self, row: StoredDelivery) -> None:
+        self._tried.pop(row.id, None)
+        self._attempts.pop(row.id, None)
+
+    async def _choose(self, row: StoredDelivery) -> str:
+        """The first member that can be tried and was not tried since the last wait."""
+        target: Any = self._connection.target
+        names: Sequence[str] = target.order(self._builder.build(row))
+        for name in names:
+            if name in self._lanes:
+                await self._lanes[name].connection.was_opened.wait()
+        may_have_arrived = row.maybe_received or (self._has_journal and row.maybe_sent)
+        holder = await self._possible_holder(row, names) if may_have_arrived and not target.share_ids else None
+        if holder is not None:
+            if not self._can_try(holder):
+                reason = f"{holder} may have it already, and is not available now"
+                raise self._not_attempted(row, reason, MEMBER_HOLDS)
+            self._attempts[row.id] = Attempt(holder, repeated=True)
+            return holder
+        tried = self._tried.get(row.id, ())
+        chosen = next((name for name in names if name not in tried and self._can_try(name)), None)
+        if chosen is None:
+            raise self._not_attempted(row, f"none of {', '.join(names)} is available now", NO_MEMBER)
+        self._attempts[row.id] = Attempt(chosen)
+        return chosen
+
+    def _can_try(self, name: str) -> bool:
+        return name in self._lanes and self._lanes[name].admits_for_group()
+
+    async def _possible_holder(self, row: StoredDelivery, names: Sequence[str]) -> str | None:
+        """The member that may have the delivery. None when no member was asked, or when an operator has released the
+        delivery although that member is unknown. Raises NeedsAttention when an operator has to decide."""
+        if row.maybe_received:
+            raise NeedsAttention("outcome unknown: another node may have sent it to a member")
+        attempts = await self._store.query(message_queries.attempts, row.row)
+        holders = {name for name in names if self._store.count_crashes("member", _inflight_name(row, name))}
+        if attempts and (attempts[-1].kind == "unknown" or "held" in attempts[-1].params):
+            holders.add(attempts[-1].place.removeprefix("target."))
+        if len(holders) > 1 or holders - set(names):
+            if row.is_released:
+                return None
+            raise NeedsAttention(f"outcome unknown: {' or '.join(sorted(holders))} may have it")
+        return next(iter(holders), None)
+
+    def parks_unknown(self, row: StoredDelivery) -> bool:
+        return self._own_policy.parks_unknown(row)
+
+    def needs_begin_record(self, row: StoredDelivery) -> bool:
+        """True unless the members share ids: another node would not know which member may have the delivery."""
+        return not self._shares_ids or self._own_policy.needs_begin_record(row)
+
+    def recorded_begins(self) -> int:
+        return self._own_policy.recorded_begins() if self._shares_ids else self._settings.spec.concurrency
+
+    def age(self, since: float, now: float) -> float:
+        """The age of a delivery in seconds, without the time in which all members were paused."""
+        all_paused: Spans = [(since, now)]
+        for name in self._settings.spec.members:
+            if name in self._lanes:
+                all_paused = intersection(all_paused, self._lanes[name].flow.pauses_between(since, now))
+        counted_already = intersection(all_paused, self._flow.pauses_between(since, now))
+        return self._flow.age(since, now) - total_seconds(all_paused) + total_seconds(counted_already)
+
+    def decide(
+        self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
+    ) -> Disposition:
+        """Tries another member at once where that is safe. When all were tried, the retry policy decides; one attempt
+        at each member counts as one."""
+        attempt = self._attempts.get(row.id)
+        if attempt is not None:
+            self._count_against_member(self._lanes.get(attempt.member), row, failure)
+            tried = self._tried.setdefault(row.id, set())
+            tried.add(attempt.member)
+            if not attempt.repeated and self._may_change_member(row, failure) and self._has_untried(tried):
+                return RetryAt(now)
+        self._tried.pop(row.id, None)
+        rounds = math.ceil(history.attempts / len(self._receiving_members))
+        return self._own_policy.decide(row, failure, replace(history, attempts=rounds), now, counts=counts)
+
+    def _count_against_member(self, member: Lane | None, row: StoredDelivery, failure: Failure) -> None:
+        """Counts the failure in the circuit breaker and the login check of its member."""
+        if member is not None:
+            policy = self._settings.policy_of(row)
+            member.flow.record_failure(failure, policy)
+            if failure.kind == "auth" and policy.auth.pause == "target":
+                member.flow.record_refused_login(row.uid, float(policy.auth.probe), failure.text)
+
+    def _may_change_member(self, row: StoredDelivery, failure: Failure) -> bool:
+        target: Any = self._connection.target
+        repeats = failure.kind == "unknown" and self._settings.policy_of(row).unknown.as_ == "transient"
+        return failure.kind in MEMBER_FAILURES or (repeats and target.share_ids)
+
+    @property
+    def _receiving_members(self) -> Sequence[str]:
+        """Members that may take a delivery. A member that is only compared with the others never does."""
+        named = self._connection.members.receiving_members
+        return self._settings.spec.members if named is None else tuple(named)
+
+    def _has_untried(self, tried: set[str]) -> bool:
+        """Whether a member is left that is open and not paused."""
+        left = [self._lanes[name] for name in self._receiving_members if name in self._lanes and name not in tried]
+        return any(lane.is_connected and lane.flow.pause is None for lane in left)
+
+    def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
+        """The record names the member, and says when it may have the delivery already."""
+        made = self._attempts.pop(row.id, None)
+        if made is None:
+            return attempt
+        params = {**attempt.params, "held": "it may have it already"} if made.repeated else attempt.params
+        return replace(attempt, place=f"target.{made.member}", params=params)
+
+    def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
+        """An attempt that was cut off may have reached its member."""
+        if row.id not in self._attempts:
+            return None
+        return self.complete(row, AttemptRecord(n=row.attempts + 1, at=now, kind="unknown", code=CUT_OFF))
+
+    def on_committed(self, row: StoredDelivery) -> None:
+        """Clears the record that a member may have the delivery."""
+        self._store.inflight.leave(self._inflight_slots.pop(row.id, 0))
+
+
+def _inflight_name(row: StoredDelivery, member: str) -> str:
+    return f"{row.id} at {member}"

@@ -1,0 +1,67 @@
+"""The rate and the concurrency that a lane may use: of this process alone, or shared with other workers."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from esb.clock import Clock
+from esb.config.model import TargetSpec
+from esb.engine.delivery.flow_control import TokenBucket
+
+
+class Slots(Protocol):
+    """Limits the deliveries to one target that run at the same time."""
+
+    async def acquire(self) -> int:
+        """Waits for a slot and returns it. Pass it to `release` afterwards."""
+        ...
+
+    def release(self, slot: int, /) -> None:
+        """Returns the slot of a delivery that has ended."""
+        ...
+
+
+class RateLimit(Protocol):
+    """Limits the deliveries to one target in a time."""
+
+    async def acquire(self) -> None:
+        """Returns when one more delivery may start."""
+        ...
+
+
+class TargetLimits(Protocol):
+    """The limits of all targets. The workers of one machine share them."""
+
+    def slots(self, spec: TargetSpec, /) -> Slots:
+        """The slots of a target, by its `concurrency`."""
+        ...
+
+    def token_bucket(self, spec: TargetSpec, /) -> RateLimit:
+        """The rate limit of a target, by its `limit` and `burst`."""
+        ...
+
+
+class UnlimitedSlots:
+    """Always has a free slot: the number of workers of a lane limits its deliveries already."""
+
+    async def acquire(self) -> int:
+        """Returns at once."""
+        return 0
+
+    def release(self, slot: int, /) -> None:
+        """Does nothing."""
+
+
+class LocalLimits:
+    """The limits of a bus that runs in one process: nothing is shared."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def slots(self, spec: TargetSpec, /) -> UnlimitedSlots:
+        """Unlimited: a lane has as many workers as its target's `concurrency`."""
+        return UnlimitedSlots()
+
+    def token_bucket(self, spec: TargetSpec, /) -> TokenBucket:
+        """A token bucket of this process."""
+        return TokenBucket(None if spec.limit is None else spec.limit.per_second, spec.burst, self._clock)

@@ -1,0 +1,150 @@
+"""The ways into a bus: its sources, the admin API, other workers, and the bus itself. Each ends in an `Acceptor`, the
+only part that accepts messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
+from esb.engine.cluster import Cluster
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.forwarding import NoForwarding
+from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
+from esb.engine.metrics import NullCounters, QualityCounters
+from esb.engine.pauses import PauseState
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.probe_mark import ProbeMark
+from esb.engine.running_config import RunningConfig
+from esb.engine.staged.store import step_requests
+from esb.engine.staged.topic_subscriptions import Subscriptions
+from esb.engine.store.outbox import ordering
+from esb.engine.tasks import Tasks
+from esb.errors import Closing
+from esb.features.caller_limits.gate import Gate
+from esb.features.caller_limits.gates import Gates
+from esb.features.canary.canary_slot import CanarySlot
+from esb.features.cluster.nodes.member_list import has_name
+from esb.message.source_names import source_name, source_number
+from esb.plugin.interfaces import Accepted, Incoming
+
+ORDER_POLL_S = 0.1
+"""Pause between two checks whether ordered deliveries have ended."""
+
+
+class Inbound:
+    """Runs the sources of a bus and makes their acceptors. `sources` are the running sources."""
+
+    def __init__(
+        self,
+        context: IngressContext,
+        running: RunningConfig,
+        *,
+        sources: list[SourceState],
+        planners: PlanRegistry,
+        subscriptions: Subscriptions,
+        cluster: Cluster,
+        canary: CanarySlot,
+        counters: QualityCounters,
+        tasks: Tasks,
+        end_pause: Callable[[SourceState], None],
+    ) -> None:
+        self.sources = sources
+        workers = cluster.workers
+        self.gates = Gates(context, workers.folder, workers.own_folder is not None, running.services.zone)
+        self._context = context
+        self._running = running
+        self._planners = planners
+        self._subscriptions = subscriptions
+        self._cluster = cluster
+        self._canary = canary
+        self._counters = counters
+        self._tasks = tasks
+        self._end_pause = end_pause
+
+    def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
+        """The sources of a configuration that this node runs, by name."""
+        member = self._cluster.membership.member_list.local
+        return {
+            name: (route, source)
+            for name, route, source in sources_of(config)
+            if route.name not in config.stopped_routes and (source.node is None or has_name(member, source.node))
+        }
+
+    def start_source(self, name: str, route: RouteSpec, source: SourceSpec, pause: PauseState) -> None:
+        """Runs a source from now on. One that is paused waits for the end of its pause."""
+        state = SourceState(route=route, spec=source, name=name, paused=pause[0], paused_until=pause[1])
+        runner = SourceRunner(
+            services=self._running.services,
+            clock=self._context.clock,
+            watchdog=self._context.watchdog,
+            config=lambda: self._running.config,
+            planner=self._planners.current,
+            end_pause=self._end_pause,
+            make_acceptor=self._acceptor_for_source,
+            lease=self._cluster.placement,
+            ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
+        )
+        state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
+        self.sources.append(state)
+
+    def _acceptor_for_source(self, state: SourceState) -> Acceptor | Gate:
+        acceptor = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name)
+        route = self._running.config.routes.get(state.route.name, state.route)
+        return self.gates.guard(state.name, route, state.spec, acceptor)
+
+    async def _ordered_deliveries_ended(self, route: str) -> None:
+        """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""
+        planner, store = self._planners.current(route), self._context.store
+        if self._running.config.bus.broker == "embedded" or planner is None or not planner.route.is_ordered:
+            return
+        last_message = await store.query(step_requests.last_message_row)
+        while await store.query(ordering.has_unplanned_up_to, route, last_message):
+            await self._context.clock.sleep(ORDER_POLL_S)
+        last = await store.query(ordering.last_row)
+        while await store.query(ordering.has_open_up_to, sorted(planner.route.targets), last):
+            await self._context.clock.sleep(ORDER_POLL_S)
+
+    def _make_acceptor(self, route: str, reply: ReplySpec, context: IngressContext, name: str = "") -> Acceptor:
+        if source_number(name, route):
+            context = replace(context, counters=self._counters.for_source(name))
+        # Events of a topic have no sender who could get an error.
+        can_reject = (name or source_name(route, 0)) not in self._subscriptions.sources
+        return Acceptor(route, self._planners.current, reply, replace(context, can_reject=can_reject), name)
+
+    def acceptor_for_worker(self, route: str, source: str) -> Acceptor:
+        """Accepts messages that another worker received. Raises KeyError for a route that does not run."""
+        sources = self._running.config.routes[route].sources
+        replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
+        context = replace(self._context, forwarding=NoForwarding())
+        if self._cluster.ownership.is_planned_first(route):
+            context = replace(context, choose_planner=partial(self._canary.choose_planner, compared=True))
+        return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
+
+    def acceptor_for_bus(self, route: str, name: str) -> Acceptor:
+        """Accepts the messages that the bus itself sends to a route."""
+        return self._make_acceptor(route, ReplySpec(), self._context, name)
+
+    async def inject(self, route: str, message: Incoming, mark: ProbeMark | None = None) -> Accepted:
+        """Hands a message to a route as a source would. Raises the errors of `accept`, and KeyError for an unknown
+        route. A message with a `mark` is a test: it is not counted, and its sender waits only until it is accepted."""
+        config = self._running.config
+        if route in config.stopped_routes:
+            raise Closing(f"route {route} is stopped: {config.stopped_routes[route]}")
+        sources = config.routes[route].sources
+        if mark is not None:
+            # A test message meets no idempotency key of another worker or node, and takes no part in a canary.
+            context = replace(
+                self._context,
+                counters=NullCounters(),
+                forwarding=NoForwarding(),
+                mark=mark,
+                has_shared_keys=lambda route: False,
+                choose_planner=lambda planner, message, size: planner,
+            )
+            return await self._make_acceptor(route, ReplySpec(), context)(message)
+        reply = sources[0].reply if sources else ReplySpec()
+        return await self._make_acceptor(route, reply, self._context)(message)

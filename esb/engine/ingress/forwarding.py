@@ -1,0 +1,89 @@
+"""Forwards received messages to the process that must accept them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from msgspec import Struct
+
+from esb.engine.store.records import Acceptance
+from esb.errors import Busy
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult
+
+
+class Forwarding(Protocol):
+    """Decides which worker must accept a message, and forwards it there."""
+
+    def is_planned_first(self, route: str, /) -> bool:
+        """Whether the owner of a route's messages is known only after planning."""
+        ...
+
+    def owner_before_planning(self, route: str, message: Incoming, /) -> int | None:
+        """The other worker that plans and accepts this message. None when this worker does, or when the owner is not
+        known before planning."""
+        ...
+
+    def owner_after_planning(self, route: str, message: Incoming, key: str | None, /) -> int | None:
+        """The other worker that must accept a planned message, given its idempotency key."""
+        ...
+
+    async def with_stored_key(self, acceptance: Acceptance, /) -> Acceptance:
+        """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it."""
+        ...
+
+    async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming], /) -> Mapping[int, str]:
+        """The uids of the messages with a position that another worker has stored, by their index."""
+        ...
+
+    async def forward(
+        self, owner: int, route: str, source: str, messages: Sequence[Incoming], /
+    ) -> Sequence[Accepted | Exception]:
+        """Returns the owner's result for each message once it has committed them."""
+        ...
+
+    def save_checkpoint(self, source: str, message: Incoming, /) -> None:
+        """Saves the position of the source after a message that is on disk, for the worker that runs it next."""
+        ...
+
+
+class NoForwarding:
+    """The null object for a bus that runs in one process: it accepts every message that it receives."""
+
+    def is_planned_first(self, route: str) -> bool:
+        """False: no owner has to be found."""
+        return False
+
+    def owner_before_planning(self, route: str, message: Incoming) -> int | None:
+        """None: this process."""
+        return None
+
+    def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
+        """None: this process."""
+        return None
+
+    async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
+        """Unchanged: the one store finds both keys."""
+        return acceptance
+
+    async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Mapping[int, str]:
+        """None: there is no other store."""
+        return {}
+
+    async def forward(
+        self, owner: int, route: str, source: str, messages: Sequence[Incoming]
+    ) -> list[Accepted | Exception]:
+        """Refuses all messages: there is no other worker."""
+        return [Busy(f"there is no worker {owner}")] * len(messages)
+
+    def save_checkpoint(self, source: str, message: Incoming) -> None:
+        """Does nothing: the store has the position of each source."""
+
+
+class KnownOutcome(Struct, frozen=True):
+    """The `planned` callback of a message whose planning had ended when it was accepted."""
+
+    outcome: PlanResult
+
+    async def __call__(self) -> PlanResult:
+        return self.outcome

@@ -1,0 +1,59 @@
+"""The dependencies of the parts that accept messages."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.engine.ingress.forwarding import Forwarding, NoForwarding
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.probe_mark import ProbeMark
+from esb.engine.routing.reply_correlation import PendingReplies
+from esb.engine.routing.spans import Tracer
+from esb.engine.store.store import Store
+from esb.engine.store.unsaved_messages import SendUnsaved
+from esb.message.message import Message
+from esb.plugin.interfaces import Incoming, PlanResult
+from esb.plugin.watchdog import Watchdog
+
+
+class IngressCounters(Protocol):
+    """Counts accepted, duplicate and refused messages."""
+
+    def accepted(self, route: str, seconds: float, /) -> None: ...
+
+    def duplicate(self, route: str, /) -> None: ...
+
+    def refused(self, route: str, code: str, /) -> None: ...
+
+
+class IngressContext(Struct, frozen=True, kw_only=True):
+    """The dependencies that the acceptors of one bus share."""
+
+    store: Store
+    clock: Clock
+    pending_replies: PendingReplies
+    counters: IngressCounters
+    wait_planned: Callable[[str], Awaitable[PlanResult]]
+    """Waits until a message is planned completely."""
+    watchdog: Watchdog
+    """Limits the time of planning."""
+    forwarding: Forwarding = NoForwarding()
+    """Leads to the other workers of this machine."""
+    mark: ProbeMark | None = None
+    """Marks probe messages."""
+    has_shared_keys: Callable[[str], bool] = lambda route: False
+    """Returns whether other nodes may own the idempotency keys of a route."""
+    choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
+    """Returns the planner of the canary, where it plans this message."""
+    send_unsaved: SendUnsaved = lambda rows: False
+    can_reject: bool = True
+    """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
+    tracer: Tracer | None = None
+
+    def may_reject(self, message: Incoming) -> bool:
+        """Whether an invalid message is left with its sender. The position of a later message would pass it."""
+        return self.can_reject and message.can_reject and message.position is None

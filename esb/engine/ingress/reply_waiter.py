@@ -1,0 +1,100 @@
+"""Commits a message whose sender waits for the route's reply, then waits for that reply."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from esb.config.model import ReplySpec
+from esb.config.sections.callable_routes import has_answers_step
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.engine.ingress.preparer import FindPlanner
+from esb.engine.routing.reply_correlation import (
+    PendingReplies,
+    accepted_reply,
+    decode_reply,
+    failed_reply_for,
+    final_reply,
+    immediate_reply,
+    limit_deliveries,
+    limit_made_messages,
+)
+from esb.engine.staged.store.replies import no_reply_reason
+from esb.engine.store.records import Acceptance, NewMessage, Stored
+from esb.engine.store.store import Store
+from esb.plugin.interfaces import Reply
+from esb.plugin.remote_steps import requested_route
+
+
+class ReplyWaiter:
+    """Commits messages for one source whose `reply` is not "stored"."""
+
+    def __init__(
+        self, store: Store, pending_replies: PendingReplies, reply: ReplySpec, find_planner: FindPlanner
+    ) -> None:
+        self._find_planner = find_planner
+        self._store = store
+        self._pending_replies = pending_replies
+        self._reply = reply
+
+    async def commit(self, acceptance: Acceptance, on_stored: Callable[[], None] | None) -> tuple[Stored, Reply]:
+        """Commits the message and returns the reply for its sender: the stored one of a duplicate, or the outcome of
+        the deliveries; 202 when the time is over first. `on_stored` is called between the commit and the wait.
+
+        The wait begins before the commit, so that no outcome is missed.
+        """
+        uid = acceptance.message.uid
+        with self._pending_replies.expect(uid) as future:
+            stored = await self._store.accept(self._limit_awaited(acceptance))
+            if on_stored is not None:
+                on_stored()
+            if stored.answer is not None:
+                return stored, decode_reply(stored.answer)
+            if stored.is_own_message:
+                return stored, self._pending_replies.duplicate_reply(stored.uid, stored.state)
+            if future.done():
+                return stored, future.result()
+            if stored.duplicate and stored.state != "open" and (ended := await self._ended_reply(stored)) is not None:
+                return stored, ended
+            message = acceptance.message
+            immediate = None if message.stage else immediate_reply(self._reply, uid, message, message.made_messages)
+            if not stored.duplicate and immediate is not None:
+                return stored, immediate
+            if self._has_skipped_reply(message):
+                return stored, accepted_reply(stored.uid)
+            if stored.uid == uid or stored.duplicate:
+                return stored, await self._pending_replies.wait(future, uid, self._reply.timeout)
+        return stored, await self._wait_for_new_uid(stored.uid)
+
+    def _has_skipped_reply(self, message: NewMessage) -> bool:
+        """Whether the reply had to come from a step of the message's own route, and all steps have run without one."""
+        if message.answer is not None or message.stage or requested_route(self._reply.target or "") != message.route:
+            return False
+        planner = self._find_planner(message.route)
+        return planner is not None and not has_answers_step(steps_before_delivery(planner.spec, {}))
+
+    async def _wait_for_new_uid(self, uid: str) -> Reply:
+        """Waits for a message that got another uid in the commit: its key was used again after its lifetime."""
+        with self._pending_replies.expect(uid) as future:
+            state = await self._store.message_state(uid)
+            if state is not None and state.state != "open":
+                return final_reply(uid, state.state, state.reason)
+            return await self._pending_replies.wait(future, uid, self._reply.timeout)
+
+    def _limit_awaited(self, acceptance: Acceptance) -> Acceptance:
+        """Lets an awaited delivery expire together with the sender's request, unless `late = "deliver"`."""
+        message = acceptance.message
+        deliveries = limit_deliveries(self._reply, message.accepted_at, message.deliveries)
+        made = limit_made_messages(self._reply, message.accepted_at, message.made_messages)
+        return replace(acceptance, message=replace(message, deliveries=deliveries, made_messages=made))
+
+    async def _ended_reply(self, stored: Stored) -> Reply | None:
+        """The reply to a duplicate of a message that has ended; None while it may still come from a message that was
+        made of it."""
+        reason: str | None = ""
+        if self._reply.kind == "from" and stored.state in ("done", "split"):
+            reason = await self._store.query(no_reply_reason, stored.uid, self._reply)
+        if reason is None:
+            return None
+        return failed_reply_for(stored.uid, reason) if reason else final_reply(stored.uid, stored.state, "")

@@ -1,0 +1,279 @@
+"""Runs the sources of a bus: each is opened, run, and opened again when it fails, while its route accepts messages."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from typing import Protocol, runtime_checkable
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.clock import Clock, sleep_or_event
+from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.policies.opening_hours import OpeningHours
+from esb.engine.ingress.accepted_format import RouteFormat
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.routing.compiled_route import first_read_encoding
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.planner import Planner
+from esb.errors import EsbError, describe
+from esb.features.caller_limits.gate import Gate
+from esb.message.source_names import source_name
+from esb.plugin import blocking_adapter as threads
+from esb.plugin.interfaces import Share, Source
+from esb.plugin.members import AdapterMembers
+from esb.plugin.watchdog import Watchdog
+
+log = logging.getLogger("esb.sources")
+
+OPEN_TIMEOUT_S = 30.0
+"""Seconds that a source may take to open."""
+
+MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 1.0, 60.0
+"""Seconds before a failed source is opened again: the first delay, and the longest."""
+
+RECOVERY_S = 5.0
+"""Seconds that a source which has failed while it ran must run again, before it counts as up without a report."""
+
+
+@runtime_checkable
+class Schedule(Protocol):
+    """A source that runs at times which it knows in advance."""
+
+    def next_instant(self, last: float, /) -> float: ...
+
+
+class SourceState(msgspec.Struct):
+    """One running source. `paused` is why it may not run, `paused_until` the end of the pause (seconds since the
+    epoch). `changed` is set when its state changes, `task` runs it. `is_local`: this process runs it, no other worker
+    or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs.
+    `has_failed`: its last run has ended by itself. `is_opening`: this process is about to run it."""
+
+    route: RouteSpec
+    spec: SourceSpec
+    name: str
+    paused: str | None = None
+    paused_until: float | None = None
+    changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    task: asyncio.Task[None] | None = None
+    is_local: bool = False
+    closed_reason: str = ""
+    schedule: Schedule | None = None
+    has_failed: bool = False
+    is_opening: bool = False
+
+    def set_pause(self, reason: str | None, until: float | None) -> None:
+        """Pauses the source for this reason; None resumes it."""
+        self.paused, self.paused_until = reason, until
+        self.changed.set()
+
+
+class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
+    """The dependencies of a running source. `planner` finds the planner of a route, `make_acceptor` makes the source's
+    `accept`, `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives
+    the share that this one runs. `config` returns the running configuration, which may be newer than the one in
+    `services`."""
+
+    services: BusServices
+    clock: Clock
+    watchdog: Watchdog
+    config: Callable[[], Config]
+    planner: Callable[[str], Planner | None]
+    end_pause: Callable[[SourceState], None]
+    make_acceptor: Callable[[SourceState], Acceptor | Gate]
+    lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
+    ordered_deliveries_ended: Callable[[], Awaitable[None]]
+
+
+def sources_of(config: Config) -> Iterator[tuple[str, RouteSpec, SourceSpec]]:
+    """Every source with its name and its route."""
+    for route in config.routes.values():
+        for number, source in enumerate(route.sources):
+            yield source_name(route.name, number), route, source
+
+
+def source_id_lifetimes(config: Config) -> dict[str, float]:
+    """The seconds for which a source may repeat a message, by source. Sources that declare nothing are left out."""
+    return {
+        name: seconds
+        for name, _, spec in sources_of(config)
+        if (declared := spec.component.source_id_lifetime) and (seconds := declared(spec.options)) is not None
+    }
+
+
+def declared_encoding(planner: Planner | None) -> str | None:
+    """The encoding that a route's first read step declares, for its sources."""
+    return None if planner is None else first_read_encoding(planner.route)
+
+
+async def stop_sources(states: Sequence[SourceState]) -> None:
+    """Stops these sources; returns when none runs."""
+    tasks = [state.task for state in states if state.task is not None]
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def runs_on_one_node(source: SourceSpec) -> bool:
+    """Whether only one node of a group runs the source."""
+    alone = source.component.single_node
+    if source.placement is None and alone is not None and alone(source.options):
+        return True
+    return (source.placement or source.component.placement) == "one node"
+
+
+async def run_source(state: SourceState, runner: SourceRunner) -> None:
+    """Runs one source, and opens it again whenever it fails. It is closed while its route is paused or off."""
+    wait = MIN_RETRY_DELAY_S
+    while True:
+        state.changed.clear()
+        begun = runner.clock.now()
+        try:
+            if state.paused is not None:
+                await _wait_for_resume(state, runner)
+            elif state.spec.window is not None and not state.spec.window.is_open(begun, runner.services.zone):
+                await _wait_for_hours(state, state.spec.window, runner)
+            else:
+                await _run_until_changed(state, runner)
+            continue
+        except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+            runner.services.health(state.name, "down", describe(error))
+            if not isinstance(error, (EsbError, OSError)):
+                log.error("%s: error in its code", state.name, exc_info=error, extra={"component": state.name})
+        wait = MIN_RETRY_DELAY_S if runner.clock.now() - begun > MAX_RETRY_DELAY_S else min(wait * 2, MAX_RETRY_DELAY_S)
+        await runner.clock.sleep(wait)
+
+
+async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: SourceRunner) -> None:
+    """Waits until the source's opening hours begin, or something else has changed."""
+    state.closed_reason = hours.closed_reason
+    try:
+        await _serve_closed(state, runner)
+        now = runner.clock.now()
+        if (opens := hours.closed_until(now, runner.services.zone)) is not None:
+            await sleep_or_event(runner.clock, opens - now, state.changed)
+    finally:
+        state.closed_reason = ""
+
+
+async def _serve_closed(state: SourceState, runner: SourceRunner) -> None:
+    """Lets the source answer its senders that it is closed."""
+    closed = state.spec.component.on_closed
+    if closed is not None:
+        await closed(state.spec.options, runner.services.context(state.spec, state.name))
+
+
+async def _wait_for_resume(state: SourceState, runner: SourceRunner) -> None:
+    """Waits until the pause has ended, or was replaced by another one."""
+    runner.services.health(state.name, "down", f"paused: {state.paused}")
+    await _serve_closed(state, runner)
+    if state.paused_until is None:
+        await state.changed.wait()
+    else:
+        await sleep_or_event(runner.clock, state.paused_until - runner.clock.now(), state.changed)
+        if not state.changed.is_set():
+            runner.end_pause(state)
+    if state.paused is None and runs_on_one_node(state.spec):  # another process may be the one to open it
+        runner.services.health(state.name, "up", "")
+
+
+async def _run_until_changed(state: SourceState, runner: SourceRunner) -> None:
+    """Opens and runs the source until it ends, fails, its state changes, or its opening hours end."""
+    running = asyncio.ensure_future(_run_leased(state, runner))
+    changed = asyncio.ensure_future(_wait_for_change(state, runner))
+    try:
+        await asyncio.wait({running, changed}, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        ended = running.done()
+        changed.cancel()
+        if not running.done():
+            running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+    if not ended:
+        return
+    if running.cancelled():
+        raise EsbError("the source was cancelled by its own library")
+    running.result()
+    raise EsbError("the source ended by itself")
+
+
+async def _wait_for_change(state: SourceState, runner: SourceRunner) -> None:
+    hours, now = state.spec.window, runner.clock.now()
+    closes = None if hours is None else hours.next_change(now, runner.services.zone)
+    if closes is None:
+        await state.changed.wait()
+    else:
+        await sleep_or_event(runner.clock, closes - now, state.changed)
+
+
+async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
+    try:
+        async with runner.lease(state) as share:
+            state.is_local = state.is_opening = True
+            services, acceptor = runner.services, runner.make_acceptor(state)
+            at_least = float(services.config.bus.drain) if state.spec.component.trusted else 0.0
+            running = _open_and_run(state, runner, share, acceptor)
+            await services.stragglers.run(
+                state.name, running, "the source", at_least=at_least, on_give_up=acceptor.close
+            )
+    except (SystemExit, KeyboardInterrupt) as error:
+        # Raised out of a task, these two would end the event loop, and the bus with it.
+        raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
+    finally:
+        state.is_local, state.is_opening, state.schedule = False, False, None
+
+
+def _sibling_options(state: SourceState, config: Config) -> list[object]:
+    kind = state.spec.component.name
+    return [spec.options for name, _, spec in sources_of(config) if name != state.name and spec.component.name == kind]
+
+
+async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor | Gate) -> None:
+    encoding = declared_encoding(runner.planner(state.route.name))
+    accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
+    context = replace(
+        runner.services.context(state.spec, state.name), encoding=encoding, share=share,
+        accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
+        ordered_deliveries_ended=runner.ordered_deliveries_ended,
+    )  # fmt: skip
+    async with AsyncExitStack() as stack:
+        opening = threads.open_component(state.spec.component, state.spec.options, context)
+        try:
+            async with asyncio.timeout(OPEN_TIMEOUT_S):
+                source: Source = await stack.enter_async_context(opening)
+        except TimeoutError as error:
+            raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
+        state.is_opening = False
+        if state.has_failed:
+            recovery = _report_recovery(state, runner, runner.services.healths.get(state.name))
+            stack.callback(asyncio.ensure_future(recovery).cancel)
+        else:
+            runner.services.health(state.name, "up", "")
+        state.schedule = source if isinstance(source, Schedule) and not _is_foreign(state, source) else None
+        await _run_opened(state, runner, source, acceptor)
+
+
+def _is_foreign(state: SourceState, source: Source) -> bool:
+    return not state.spec.component.trusted or AdapterMembers.of(source).foreign
+
+
+async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor | Gate) -> None:
+    state.has_failed = True  # a source that works ends only by its cancellation
+    try:
+        running = source.run(acceptor)
+        is_guarded = _is_foreign(state, source)
+        await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_guarded else running)
+    except asyncio.CancelledError:
+        state.has_failed = False
+        raise
+
+
+async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object) -> None:
+    """Reports a source as up when it has run for a while, unless it has reported its health itself. An open source may
+    still fail: most sources take their port only when they run."""
+    await runner.clock.sleep(RECOVERY_S)
+    if runner.services.healths.get(state.name) is failure:
+        runner.services.health(state.name, "up", "")

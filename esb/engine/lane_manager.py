@@ -1,0 +1,76 @@
+"""Runs the lanes. When a target gets a new lane, that one starts when the old one has finished its deliveries."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+
+from esb.config.model import Config
+from esb.engine.delivery.lane import Lane
+from esb.engine.store.store import Store
+from esb.engine.tasks import Tasks
+from esb.errors import StoreError, describe
+
+log = logging.getLogger("esb.delivery")
+
+
+class LaneManager:
+    """Starts lanes, and stops them without interrupting a delivery."""
+
+    def __init__(self, tasks: Tasks, store: Store) -> None:
+        self._tasks = tasks
+        self._store = store
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._lanes: dict[Lane, asyncio.Task[None] | None] = {}
+
+    def start(self, lane: Lane) -> None:
+        """Runs a lane until `stop`. The lane of a target that is off does not run."""
+        off = lane.spec.off is not None
+        self._lanes[lane] = None if off else self._tasks.start(self._run(lane), name=f"target {lane.name}")
+
+    async def _run(self, lane: Lane) -> None:
+        async with self._turns[lane.name]:
+            if lane.spec.order_by is not None and lane.spec.when_stuck != "block":
+                await self._apply_when_stuck(lane)
+            await lane.run()
+
+    async def _apply_when_stuck(self, lane: Lane) -> None:
+        try:
+            await self._store.apply_when_stuck(lane.name, lane.spec.when_stuck)
+        except StoreError as error:
+            log.warning(
+                "target %s: blocked deliveries stay blocked until the next start: %s", lane.name, describe(error)
+            )
+
+    @property
+    def names(self) -> set[str]:
+        """The targets whose lanes have not been stopped completely."""
+        return {lane.name for lane in self._lanes}
+
+    async def stop(self, lane: Lane) -> None:
+        """Returns when the running deliveries of a lane have ended and are committed. The others stay in the store."""
+        await lane.drain()
+        task = self._lanes.pop(lane, None)
+        if task is not None:
+            task.cancel()
+            await asyncio.wait([task])
+
+    async def drain(self, seconds: float) -> bool:
+        """Stops the deliveries of all lanes. Returns whether all have ended in time."""
+        draining = [asyncio.ensure_future(lane.drain()) for lane in self._lanes]
+        if not draining:
+            return True
+        _, late = await asyncio.wait(draining, timeout=seconds)
+        for future in late:
+            future.cancel()
+        return not late
+
+
+def limit_backlogs(store: Store, config: Config) -> None:
+    """Sets how much may wait for each target."""
+    for target in config.targets.values():
+        limit = target.backlog
+        store.set_backlog_limit(
+            target.name, rows=None if limit is None else limit.rows, size=None if limit is None else limit.size
+        )

@@ -1,0 +1,132 @@
+"""The lanes of a bus: one for each target, with the deliveries that wait for it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, TargetSpec
+from esb.config.pseudonyms import build_mask
+from esb.engine.cluster import Cluster
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.lane_context import LaneContext
+from esb.engine.delivery.lane_factory import make_lane
+from esb.engine.delivery.outbox_relay import OutboxRelay
+from esb.engine.lane_manager import LaneManager
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.store import Store
+from esb.features.cluster.nodes.key_routing import KeyOwnerSender, is_owner_target
+
+log = logging.getLogger("esb.delivery")
+
+
+class Outbound:
+    """The delivering side of a bus. `lanes` are the lanes of the running configuration, by target. `moved_targets` says
+    where the deliveries of removed targets go. `staged` wakes all tasks that plan stored messages."""
+
+    def __init__(
+        self,
+        store: Store,
+        relay: OutboxRelay,
+        context: LaneContext,
+        *,
+        lanes: dict[str, Lane],
+        cluster: Cluster,
+        planners: PlanRegistry,
+        manager: LaneManager,
+        staged: asyncio.Event,
+    ) -> None:
+        self.lanes = lanes
+        self.manager = manager
+        self.relay = relay
+        self.moved_targets: Mapping[str, str] = {}
+        self._store = store
+        self._context = context
+        self._cluster = cluster
+        self._planners = planners
+        self._staged = staged
+
+    def make_lane(self, spec: TargetSpec, config: Config, services: BusServices) -> Lane:
+        """A lane for a target of this configuration. It does not run yet."""
+        source = self._cluster.node.lane_source(spec)
+        context = replace(
+            self._context,
+            outcomes=source.outcomes,
+            pending_replies=source.pending_replies,
+            mask=build_mask(config, secrets=services.secrets),
+            health=services.health,
+            zone=services.zone,
+        )
+        key_owner = None
+        if is_owner_target(spec.name):
+            key_owner = KeyOwnerSender(self._store, self._planners.current, self._staged, source.owns_key)
+        return make_lane(
+            spec, config, services, source.queue, context,
+            lanes=self.lanes, has_journal=source.is_local, key_owner=key_owner,
+        )  # fmt: skip
+
+    def add_lane(self, lane: Lane) -> None:
+        """Deliveries of the target go to this lane from now on."""
+        self.lanes[lane.name] = lane
+        self.relay.windows[lane.name] = self._cluster.node.window_of(lane)
+
+    def remove_lane(self, lane: Lane) -> None:
+        """The lane gets no more deliveries. Due deliveries wait in the store."""
+        del self.lanes[lane.name]
+        self.relay.windows.pop(lane.name, None)
+
+    def send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Passes on deliveries of one route that are not in the store, if all their lanes can send them now.
+        Returns whether it did."""
+        by_target: defaultdict[str, list[StoredDelivery]] = defaultdict(list)
+        for row in rows:
+            by_target[row.target].append(row)
+        if rows[0].route in self._context.replies or not all(map(self._can_send_unsaved, by_target.values())):
+            return False
+        for target, some in by_target.items():
+            self.relay.windows[target].enqueue(some)
+        return True
+
+    def _can_send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
+        """Batches, groups and other nodes write to a delivery's row before it is sent. A target that must not get a
+        second one needs the row after a crash, and so does a delivery that must keep its numbers."""
+        lane = self.lanes.get(rows[0].target)
+        if lane is None or not lane.is_connected or lane.flow.is_paused or lane.outcomes.policy.parks_unknown(rows[0]):
+            return False
+        if any(map(lane.numberer.applies_to, {row.media for row in rows})):
+            return False
+        window = self.relay.windows[lane.name]
+        return lane.queue is window and lane.spec.batch is None and not lane.spec.members and window.has_room_for(rows)
+
+    def wake(self, targets: Iterable[str] | None = None) -> None:
+        """Makes all lanes, or the lanes of some targets, read the store again after a change from outside."""
+        for name in self.lanes if targets is None else targets:
+            if name in self.lanes:
+                self.lanes[name].queue.refresh()
+        self._staged.set()
+
+    def wake_idle(self) -> None:
+        """Lanes without work read the store again, in case they have missed a delivery."""
+        self.wake([name for name, lane in self.lanes.items() if lane.queue.idle])
+
+    async def park_orphans(self, absent_targets: Collection[str]) -> None:
+        """Moves the deliveries of removed targets to where the operator wants them, and parks the others. Deliveries
+        for targets that only this machine lacks wait."""
+        known = {*self.lanes, *self.manager.names, *absent_targets, *self._cluster.node.removed_targets}
+        for old, new in self.moved_targets.items():
+            lane = self.lanes.get(new)
+            if lane is None or old in known:
+                continue
+            known.add(old)  # deliveries that arrive meanwhile are moved next time
+            ordered = lane.spec.order_by is not None
+            if self._store.has_waiting(old) and await self._store.move_deliveries(old, new, ordered=ordered):
+                self.wake([new])
+        parked = await self._store.park_unknown_targets([*known])
+        if parked:
+            log.error("%d deliveries are parked: their target was removed from the configuration", parked)

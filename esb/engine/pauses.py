@@ -1,0 +1,291 @@
+"""Targets and routes that an operator, the configuration or the bus has paused. Pauses survive a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from esb.admin.store import message_queries
+from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.engine.delivery.flow_control import BY_TIME, Pause, PauseStore
+from esb.engine.delivery.lane import Lane
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store import restored_copy
+from esb.engine.store.records import StoredPause
+from esb.engine.store.store import Store
+from esb.errors import Closing, StoreError
+from esb.features.cluster.rabbitmq.control_messages import Notice
+
+LAST_WORDS_FILE = "ended-for"
+"""The file in the store's folder that names the target or route for which the watchdog ended the process."""
+
+log = logging.getLogger("esb.runtime")
+
+BEFORE_ALL = 1.0
+"""A time before all others."""
+
+PauseState = tuple[str | None, float | None]
+"""The reason and the end of a pause. None for a part that runs, or a pause without an end."""
+
+
+async def _wait_for_commit(writes: Sequence[object], result: str) -> None:
+    """Waits for the futures that a PauseStore has returned."""
+    try:
+        for write in filter(asyncio.isfuture, writes):
+            await asyncio.shield(write)
+    except StoreError as error:
+        raise StoreError(f"{result}, but only until the next start: {error}", code=error.code) from error
+
+
+class Pauses:
+    """The pauses of one bus. `lanes` and `sources` are shared with the bus, and are filled later. `store` saves a
+    pause, and sends it to the group where there is one."""
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        services: BusServices,
+        lanes: Mapping[str, Lane],
+        sources: Sequence[SourceState],
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._services = services
+        self._lanes = lanes
+        self._sources = sources
+        self._stored: dict[tuple[str, str], StoredPause] = {}
+        self._restored: set[tuple[str, str]] = set()
+        self._started = services.clock.now()
+        self.clock_problem = ""
+        self.store: PauseStore = store
+        self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
+
+    def record_hang(self, owner: str, seconds: float) -> None:
+        """Saves which target or route has blocked the process, which is about to be ended: the next start pauses it.
+        The watchdog's thread calls this while nothing else runs."""
+        with (self._store.folder / LAST_WORDS_FILE).open("w") as file:
+            file.write(f"{owner}\n{seconds:.0f}")
+            file.flush()
+            os.fsync(file.fileno())
+
+    async def _pause_after_hang(self) -> None:
+        """Pauses the target or route for which the last process was ended."""
+        place = self._store.folder / LAST_WORDS_FILE
+        if not place.exists():
+            return
+        owner, _, seconds = place.read_text().partition("\n")
+        scope, _, name = owner.partition(" ")
+        reason = f"its code ran for {seconds} s and could not be stopped, so the process was ended"
+        log.error("%s is paused: %s", owner, reason, extra={"component": owner})
+        await self._store.set_pause(scope, name, reason=reason, by="bus")
+        place.unlink()
+
+    async def restore(self) -> None:
+        """Applies the pauses of the configuration and of the last run. Call it before anything starts."""
+        await self._pause_after_hang()
+        past = await self._store.query(message_queries.past_pauses)
+        for lane in self._lanes.values():
+            lane.flow.restore_pauses(past.get(lane.name, ()))
+            if lane.spec.paused is not None:
+                lane.flow.stop(Pause(lane.spec.paused, by="table"))
+        await self._store.write(partial(restored_copy.pause_each, things=self._active_parts()))
+        for stored in await self._store.pauses():
+            self._note_restored(stored)
+            if stored.scope == "clock":
+                self.clock_problem = stored.reason
+            elif stored.scope == "route":
+                self._stored[stored.scope, stored.name] = stored
+            elif stored.name in self._lanes:
+                self._pause_lane(self._lanes[stored.name], stored)
+
+    def _active_parts(self) -> Sequence[tuple[str, str]]:
+        """All targets and routes that the configuration does not pause."""
+        targets = [("target", lane.name) for lane in self._lanes.values() if not (lane.spec.off or lane.spec.paused)]
+        routes = self._config.routes.values()
+        return [*targets, *(("route", item.name) for item in routes if item.sources and not (item.off or item.paused))]
+
+    def _note_restored(self, stored: StoredPause) -> None:
+        """After a restore from a backup, deliveries may repeat. Everything is paused until an operator resumes it, and
+        status says so."""
+        if stored.by == restored_copy.RESTORE_ACTOR:
+            self._restored.add((stored.scope, stored.name))
+            self._services.health("restore", "degraded", f"{stored.reason}; paused until esb resume bus")
+
+    def _pause_lane(self, lane: Lane, stored: StoredPause | Notice, since: float | None = BEFORE_ALL) -> None:
+        """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire
+        by its age."""
+        policy = self._config.retry[lane.spec.retry]
+        probe = lane.flow.probe_interval(stored.reason, policy) if stored.until and stored.by == "bus" else None
+        lane.flow.stop(Pause(stored.reason, stored.until, probe, stored.by, since=since))
+
+    def for_source(self, route: RouteSpec) -> PauseState:
+        """The pause with which a source of this route starts."""
+        stored = self._stored.get(("route", route.name))
+        if route.off is not None or stored is None:
+            return route.off or route.paused, None
+        return stored.reason, stored.until
+
+    async def reload(self) -> None:
+        """Reads the pauses again: a reload may bring back a target or a route that was paused."""
+        self._stored = {(stored.scope, stored.name): stored for stored in await self._store.pauses()}
+
+    def apply_config(self, config: Config, lanes: Mapping[str, Lane]) -> None:
+        """Applies a new configuration with its new lanes. Pauses by an operator or by the bus stay; pauses of the
+        configuration change with it."""
+        before, self._config = self._config, config
+        for name, lane in lanes.items():
+            old = self._lanes.get(name)
+            if old is not None:
+                lane.flow.take_over(old.flow)
+            elif ("target", name) in self._stored:
+                self._pause_lane(lane, self._stored["target", name])
+            lane.settings.expiry_suspended = bool(self.clock_problem)
+        for name, lane in {**self._lanes, **lanes}.items():
+            known, spec = before.targets.get(name), config.targets.get(name)
+            reason = None if known is None else known.paused
+            if spec is None or spec.paused == reason:
+                continue
+            if spec.paused is not None and lane.flow.pause is None:
+                lane.flow.stop(Pause(spec.paused, by="table"))
+            elif lane.flow.pause is not None and lane.flow.pause.by == "table":
+                lane.flow.resume()
+
+    def after_reload(self, route: RouteSpec, before: RouteSpec | None, state: SourceState | None) -> PauseState:
+        """The pause of a source under the new configuration."""
+        if before is None or state is None:
+            return self.for_source(route)
+        old_reason, new_reason = before.off or before.paused, route.off or route.paused
+        by_config = state.paused is not None and state.paused == old_reason
+        if old_reason == new_reason or (state.paused and not by_config):
+            return state.paused, state.paused_until
+        return new_reason, None
+
+    async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:
+        """Pauses a target or a route until `resume` or until that time. Returns when the pause is on disk. Raises
+        StoreError when it is in force but not saved."""
+        write = self.store.set_pause(scope, name, reason=reason, until=until, by=by)
+        if scope == "target":
+            self._lanes[name].flow.stop(Pause(reason, until, None, by))
+        else:
+            self._set_route_pause(name, reason, until)
+        extra = {"component": f"{scope}.{name}", "event": "operator.paused"}
+        log.info("%s %s is paused by %s: %s", scope, name, by or "an operator", reason, extra=extra)
+        await _wait_for_commit([write], "paused")
+
+    async def resume(self, scope: str, name: str, *, by: str = "") -> None:
+        """Ends a pause. Scope "clock" accepts a jump of the clock, scope "bus" ends all pauses of a restore.
+        Returns and raises as `pause` does."""
+        writes = []
+        if scope == "bus":
+            for held in sorted(self._restored):
+                writes.append(self._resume(*held, by=by, pause_store=self._store))
+                if (notice := self.find_notice(*held)) is not None:
+                    self.apply_notice(notice)
+        else:
+            writes.append(self._resume(scope, name, by=by, pause_store=self.store))
+        extra = {"component": f"{scope}.{name}", "event": "operator.resumed"}
+        log.info("%s is resumed by %s", f"{scope} {name}".rstrip(), by or "an operator", extra=extra)
+        await _wait_for_commit(writes, "resumed")
+
+    def refuse_after_restore(self, route: str) -> None:
+        """Raises Closing while a restore pauses the route; for a route without a source, while it pauses anything."""
+        if ("route", route) in self._restored or (self._restored and not self._config.routes[route].sources):
+            raise Closing(f"route {route} is paused after a restore and accepts nothing until esb resume bus")
+
+    def _resume(self, scope: str, name: str, *, by: str, pause_store: PauseStore) -> object:
+        write = pause_store.clear_pause(scope, name, by=by)
+        self._remove_restored(scope, name)
+        if scope == "target":
+            if name in self._lanes:  # a restore may pause a target that the configuration no longer has
+                self._lanes[name].flow.resume()
+        elif scope == "route":
+            self._set_route_pause(name, None, None)
+        else:
+            self._services.health("clock", "up", "")
+            self.clock_problem = ""
+            self._suspend_expiry()
+        return write
+
+    def apply_notice(self, notice: Notice) -> None:
+        """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Pauses of
+        the configuration stay unless they were ended after this start. A probe does not end a pause by an operator."""
+        key = (notice.scope, notice.name)
+        specs: Mapping[str, RouteSpec | TargetSpec] = (
+            self._config.targets if notice.scope == "target" else self._config.routes
+        )
+        spec = specs.get(notice.name)
+        if (
+            spec is None
+            or spec.off
+            or key in self._restored
+            or (notice.automatic and self._is_paused_by_operator(notice.name))
+        ):
+            return
+        if not notice.on:
+            if self._is_paused(*key) and (spec.paused is None or notice.at > self._started):
+                self._resume(*key, by=notice.by, pause_store=self._store)
+        elif notice.automatic or notice.until is None or notice.until > self._services.clock.now():
+            self._pause_by_notice(notice)
+
+    def _is_paused_by_operator(self, target: str) -> bool:
+        """Whether an operator or the configuration has paused the target."""
+        lane = self._lanes.get(target)
+        return lane is not None and lane.flow.pause is not None and lane.flow.pause.by != "bus"
+
+    def _is_paused(self, scope: str, name: str) -> bool:
+        if scope == "target":
+            return self._lanes[name].flow.pause is not None
+        return any(state.paused for state in self._sources if state.route.name == name)
+
+    def _pause_by_notice(self, notice: Notice) -> None:
+        self._store.set_pause(notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by)
+        if notice.scope == "route":
+            self._set_route_pause(notice.name, notice.reason, notice.until)
+            return
+        self._pause_lane(self._lanes[notice.name], notice, since=None)
+        if notice.by == "bus":
+            self._services.health(f"target.{notice.name}", "down", notice.reason)
+
+    def _remove_restored(self, scope: str, name: str) -> None:
+        if (scope, name) in self._restored:
+            self._restored.remove((scope, name))
+            if not self._restored:
+                self._services.health("restore", "up", "")
+
+    async def check_clock(self) -> None:
+        """After a jump of the clock by more than an hour nothing expires and nothing is deleted until an operator
+        confirms the time, or the configuration does. This also holds after further starts."""
+        jump = self._store.clock_jump
+        if abs(jump) > 3600 and self._config.bus.clock_jump == "hold":
+            self.clock_problem = f"jumped by {jump:.0f} s"
+            await self._store.set_pause("clock", "", reason=self.clock_problem, by="bus")
+        elif self.clock_problem and self._config.bus.clock_jump != "hold":
+            await self._store.clear_pause("clock", "", by="bus")
+            self.clock_problem = ""
+        if self.clock_problem:
+            log.error("the clock %s while the bus was stopped: nothing expires", self.clock_problem)
+            self._services.health("clock", "degraded", f"{self.clock_problem}: run esb resume clock")
+        self._suspend_expiry()
+
+    def _suspend_expiry(self) -> None:
+        """Passes to the store and the lanes whether the time is confirmed."""
+        held = bool(self.clock_problem)
+        self._store.set_clock_unconfirmed(held)
+        for lane in self._lanes.values():
+            lane.settings.expiry_suspended = held
+
+    def end_route_pause(self, state: SourceState) -> None:
+        """The pause of a route has reached its end."""
+        log.info("the pause of route %s has ended: %s", state.route.name, state.paused)
+        self._store.clear_pause("route", state.route.name, by=BY_TIME)
+        self._set_route_pause(state.route.name, None, None)
+
+    def _set_route_pause(self, route: str, reason: str | None, until: float | None) -> None:
+        for state in self._sources:
+            if state.route.name == route:
+                state.set_pause(reason, until)

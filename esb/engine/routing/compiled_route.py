@@ -1,0 +1,624 @@
+"""Compiles a route for planning: opens its steps, compiles its expressions and resolves its names."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack
+from itertools import groupby
+from typing import Any, Literal, Protocol
+
+from msgspec import Struct
+
+from esb.config.lint.step_reads import reads_of_step
+from esb.config.model import (
+    CaseSpec,
+    ComponentSpec,
+    Config,
+    OutcomeSpec,
+    RecipientSpec,
+    RouteSpec,
+    StepSpec,
+    TargetSpec,
+    TopicSpec,
+)
+from esb.config.sections.part_keys import part_keys, part_once
+from esb.config.sections.topics import local_subscriptions
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.engine.routing.content_router import Router
+from esb.engine.routing.map_attributes import with_attribute_defaults
+from esb.engine.staged.topic_publisher import CompiledTopic
+from esb.errors import ConfigError, OptionError, Problem
+from esb.expressions import Environment, Program, TemplateProgram
+from esb.expressions.body_reads import Read
+from esb.expressions.key_template import KeyTemplate
+from esb.message.config_format import ConfigFormat
+from esb.message.topic_names import topic_matches
+from esb.plugin.component import Trait
+from esb.plugin.effects import StepEffect
+from esb.plugin.interfaces import Block, Fold, Step
+from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
+from esb.plugin.numbering import Numbering
+from esb.plugin.old_names import with_new_names
+from esb.plugin.option_types import AS_KEY, QUOTING, Template
+from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
+from esb.redaction import one_line
+
+StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]
+MANY_CASES = 200
+"""Compiling more cases at once would hold up the event loop."""
+STAGED_KINDS = ("split", "fold", "remote")
+"""Kinds of staged steps. Planning stops in front of them; they run after the commit, from the store, because they take
+long or need other messages."""
+
+
+class CompiledStep(Struct, frozen=True, kw_only=True):
+    """One opened step.
+
+    `foreign`: it is not trusted, and gets a copy of the tree. `blocking`: the whole route is
+    planned in threads. `request_targets`: the targets that it may send requests to, one after the other when `serial`.
+    `inner`: its lists of inner steps. `members`, `fold_members`: its optional members."""
+
+    name: str
+    title: str = ""
+    """The step in the log: its name, and its main option where that is a text."""
+    kind: StepKind
+    step: Any
+    condition: Program | None = None
+    bad: OutcomeSpec | None = None
+    foreign: bool = False
+    blocking: bool = False
+    request_targets: Mapping[str, CompiledTarget] = {}
+    serial: bool = False
+    inner: tuple[tuple[CompiledStep, ...], ...] = ()
+    effect: StepEffect
+    codec_traits: frozenset[Trait]
+    members: StepMembers
+    fold_members: FoldMembers
+    reads: tuple[Read, ...] = ()
+    """The fields of the body that it reads."""
+
+
+class Placeholder(Struct, frozen=True):
+    """One `{CEL}` in a target's options. `key`, made of its text and quoting, names its value in the delivery."""
+
+    key: str
+    program: Program
+    quote: str | None
+    as_key: KeyTemplate | None = None
+
+    def fill(self, scope: Mapping[str, Any]) -> str:
+        """The text of the value. Raises MessageError."""
+        if self.as_key is None:
+            return self.program.text_value(scope, self.quote)
+        return self.as_key.fill_for_hash(scope)
+
+
+class CompiledTarget(Struct, frozen=True, kw_only=True):
+    """The part of a target that planning uses: its steps, its order key and its placeholders.
+
+    `shadow_targets` returns the targets that get a copy of a delivery with these values, for comparison.
+    `responds_once`: a request to it changes something, and is not repeated after a release."""
+
+    name: str
+    steps: tuple[CompiledStep, ...]
+    order_by: KeyTemplate | None
+    placeholders: tuple[Placeholder, ...]
+    expires: float | None
+    shadow_targets: Callable[[Mapping[str, str]], Sequence[str]] | None = None
+    responds_once: bool = False
+    has_default_order: bool = False
+
+
+class CompiledRecipients(Struct, frozen=True, kw_only=True):
+    """One item of `to`: a target, a route or a topic, with the steps for it alone. `name` is its configured name.
+    `direct` is the target where a message becomes exactly one delivery: without steps and without copies.
+    `response` is the route that gets the target's response."""
+
+    name: str
+    target: CompiledTarget | None
+    route: str | None
+    steps: tuple[CompiledStep, ...]
+    topic: CompiledTopic | None = None
+    direct: CompiledTarget | None = None
+    response: str | None = None
+
+
+class CompiledChoice(Struct, frozen=True, kw_only=True):
+    """Items of `to` from which each message chooses: `names` evaluates to the chosen names. With `slip` the message
+    visits them in that order (a routing slip)."""
+
+    names: TemplateProgram
+    slip: bool
+    allowed: Mapping[str, CompiledRecipients]
+
+
+RecipientItem = CompiledRecipients | CompiledChoice
+
+
+class CompiledCase(Struct, frozen=True, kw_only=True):
+    spec: CaseSpec
+    steps: tuple[CompiledStep, ...]
+    to: tuple[RecipientItem, ...]
+
+
+class CompiledRoute(Struct, frozen=True, kw_only=True):
+    """One route, ready for planning."""
+
+    spec: RouteSpec
+    steps: tuple[CompiledStep, ...]
+    cases: tuple[CompiledCase, ...]
+    always: tuple[RecipientItem, ...]
+    router: Router
+    once: KeyTemplate | None
+    """The idempotency key. Like `keys` it sees the message after the leading read and check steps."""
+    keys: Mapping[str, KeyTemplate]
+    """The business keys."""
+    prefix_length: int
+    """The number of leading read and check steps."""
+    split_index: int | None
+    """The index of the split; None without one."""
+    stops: tuple[int, ...]
+    """The indexes of all staged steps."""
+    streaming: bool
+    """Whether the split reads the body in pieces, not as a whole."""
+    ignores_body: bool
+    """Whether planning never reads the body."""
+    blocking: bool
+    """Whether one of the steps blocks."""
+    config_hash: str
+    targets: frozenset[str]
+    """All targets that a message may reach."""
+    is_ordered: bool = False
+    """Whether one of them has `order_by`."""
+    taps: Mapping[str, CompiledTarget] = {}
+    """The targets of copies that steps send aside."""
+    hide: tuple[str, ...] = ()
+    """The configured names of fields that are never shown."""
+    namespaces: Mapping[str, str] = {}
+    format: ConfigFormat | None = None
+    part_once: KeyTemplate | None = None
+    """The idempotency key of each part, as the split makes it."""
+    part_keys: Mapping[str, KeyTemplate] = {}
+    """The business keys of each part."""
+    numberings: Mapping[str, Numbering] = {}
+    """The formats with control numbers, by media type."""
+
+    @property
+    def has_keys_by_value(self) -> bool:
+        """Whether the route has an idempotency key by the rules of format 2."""
+        return self.once is not None and self.once.is_by_value
+
+    @property
+    def unwraps(self) -> bool:
+        """Whether a step takes the content out of the received body, as decrypting does."""
+        return any(step.effect.body == "unwrapped" for step in _with_inner_steps(self.steps))
+
+    def next_stop(self, begin: int = 0) -> int | None:
+        """The first staged step from `begin` on; None when planning reaches the deliveries."""
+        for index in self.stops:
+            if index >= begin:
+                return index
+        return None
+
+    def section_after(self, index: int) -> tuple[tuple[CompiledStep, ...], int | None]:
+        """The steps between this one and the next staged step, and the index of that step, if there is one."""
+        stop = self.next_stop(index + 1)
+        return self.steps[index + 1 : stop], stop
+
+    def stage_of(self, stop: int) -> str:
+        """The stage under which a message in front of this step is stored."""
+        return f"{self.steps[stop].kind}:{stop}"
+
+    def rejoin_index(self) -> int | None:
+        """The index of the step that aggregates the parts of a split message again; None without one."""
+        folds = [stop for stop in self.stops if self.steps[stop].kind == "fold"]
+        return next((stop for stop in folds if self.steps[stop].step.of_parts), None)
+
+    def has_staged_step(self, name: str) -> bool:
+        """Whether the route has a staged step with this name."""
+        return any(self.step_name(stop) == name for stop in self.stops)
+
+    def step_name(self, stop: int) -> str:
+        """The name of a step in the store; with a number when an earlier step has the same name."""
+        name = self.steps[stop].name
+        number = sum(step.name == name for step in self.steps[:stop]) + 1
+        return name if number == 1 else f"{name} {number}"
+
+
+def first_read_encoding(route: CompiledRoute) -> str | None:
+    """The encoding that the route's first step expects; None when that is no read, or its format has no such option."""
+    first = route.steps[0] if route.steps else None
+    if first is None or first.kind != "read" or first.condition is not None:
+        return None
+    return CodecMembers.of(first.step.codec).encoding
+
+
+class ComponentOpener(Protocol):
+    """Opens one configured component in its context. The component stays open as long as `stack`."""
+
+    async def __call__(self, spec: ComponentSpec, name: str, stack: AsyncExitStack, /) -> Any: ...
+
+
+class RouteCompiler:
+    """Compiles the routes of a configuration: opens their steps and compiles their expressions."""
+
+    def __init__(
+        self,
+        config: Config,
+        environment: Environment,
+        opener: ComponentOpener,
+        stack: AsyncExitStack,
+        numberings: Mapping[str, Numbering] = {},
+    ) -> None:
+        self._numberings = numberings
+        self._config = config
+        self._environment = environment
+        self._opener = opener
+        self.stack = stack
+        self._targets: dict[str, CompiledTarget] = {}
+
+    async def compile_route(self, spec: RouteSpec) -> CompiledRoute:
+        """Raises ConfigError with the place of a step or expression that cannot be opened or compiled."""
+        place = f"route.{spec.name}"
+        steps = await self._compile_steps(spec.do, place, spec.to, spec.cases)
+        cases = await self._compile_cases(spec.cases, place)
+        always = await self._compile_recipients(spec.to, place)
+        split_at = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
+        once_at = next((index for index, step in enumerate(steps) if not step.effect.is_leading), len(steps))
+        once = None if spec.once is None else self._compile_key(spec.once)
+        keys = {name: self._compile_key(text) for name, text in spec.keys.items()}
+        reads_body = _mentions_body([spec.once or "", *spec.keys.values()])
+        streaming = split_at is not None and _can_stream(steps, split_at) and not reads_body
+        choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
+        asks_body = reads_body or _mentions_body([*(case.when or "" for case in spec.cases), *choices])
+        asked = (name for step in steps for name in step.request_targets)
+        targets = frozenset([*self._reachable_targets(spec, set()), *asked])
+        return CompiledRoute(
+            spec=spec,
+            steps=steps,
+            cases=tuple(cases),
+            always=always,
+            router=await self._compile_router(spec),
+            once=once,
+            keys=keys,
+            part_once=None if (text := part_once(spec)) is None else self._compile_key(text),
+            part_keys={name: self._compile_key(text) for name, text in part_keys(spec).items()},
+            prefix_length=once_at,
+            split_index=split_at,
+            stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),
+            streaming=streaming,
+            ignores_body=streaming or not (steps or asks_body or _uses_body(cases, always)),
+            blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
+            config_hash=self._config.hash,
+            namespaces=self._config.namespaces,
+            format=self._environment.format,
+            targets=targets,
+            is_ordered=any(one.order_by is not None for name, one in self._config.targets.items() if name in targets),
+            taps=await self._compile_taps(spec),
+            hide=tuple(self._config.hidden_fields),
+            numberings=self._numberings,
+        )
+
+    async def _compile_taps(self, spec: RouteSpec) -> Mapping[str, CompiledTarget]:
+        """The targets that steps name. The route also runs when this machine lacks one of them."""
+        names = dict.fromkeys(
+            name for step in steps_before_delivery(spec, self._config.targets) for name in step.target_names
+        )
+        asked = [name for step in spec.do for name in step.callees]
+        for name in [*(to.target or "" for to in spec.recipients), *asked]:
+            target = self._config.targets.get(name)
+            names |= dict.fromkeys(() if target is None or target.component.shadow_targets is None else target.members)
+        return {
+            name: await self.compile_target(self._config.targets[name])
+            for name in names
+            if name in self._config.targets
+        }
+
+    def _reachable_targets(self, spec: RouteSpec, seen: set[str]) -> Iterator[str]:
+        """Every target that a message of the route may reach, also through other routes."""
+        seen.add(spec.name)
+        yield from (to.target for to in spec.recipients if to.target is not None)
+        for name in spec.next_routes:
+            following = self._config.routes.get(name)
+            if following is not None and following.name not in seen:
+                yield from self._reachable_targets(following, seen)
+
+    async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:
+        cases = []
+        for case in specs:
+            cases.append(await self._compile_case(case, place))
+            if len(cases) % MANY_CASES == 0:
+                await asyncio.sleep(0)
+        return cases
+
+    async def _compile_router(self, spec: RouteSpec) -> Router:
+        def build() -> Router:
+            return Router(self._environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+
+        return build() if len(spec.cases) < MANY_CASES else await asyncio.to_thread(build)
+
+    async def _compile_case(self, spec: CaseSpec, place: str) -> CompiledCase:
+        place = f"{place}.{spec.name}"
+        to = await self._compile_recipients(spec.to, place)
+        return CompiledCase(spec=spec, steps=await self._compile_steps(spec.do, place, spec.to), to=to)
+
+    async def _compile_recipients(self, specs: Sequence[RecipientSpec], place: str) -> tuple[RecipientItem, ...]:
+        """The items of a `to`. All recipients of one choice are one item."""
+        items: list[RecipientItem] = []
+        for choice, group in groupby(specs, key=lambda item: item.choice):
+            ready = [(spec.name, await self._compile_recipient(spec, place)) for spec in group]
+            if choice is None:
+                items += [to for _, to in ready]
+            else:
+                items.append(
+                    CompiledChoice(
+                        names=self._environment.compile_template(choice.selector), slip=choice.slip, allowed=dict(ready)
+                    )
+                )
+        return tuple(items)
+
+    async def _compile_recipient(self, spec: RecipientSpec, place: str) -> CompiledRecipients:
+        target = None if spec.target is None else await self.compile_target(self._config.targets[spec.target])
+        topic = None if spec.topic is None else self._compile_topic(spec.topic)
+        steps = await self._compile_steps(spec.do, place)
+        is_plain = target is not None and not (steps or target.steps or target.shadow_targets or spec.response)
+        return CompiledRecipients(
+            name=spec.name, target=target, route=spec.route, topic=topic, steps=steps,
+            direct=target if is_plain else None, response=spec.response,
+        )  # fmt: skip
+
+    def _compile_topic(self, name: str) -> CompiledTopic:
+        """A topic. The text `about`, which is stored with its events, names the subscribers."""
+        names = [
+            str(source.name)
+            for _, source in local_subscriptions(self._config)
+            if topic_matches(source.options.topic, name)
+        ]
+        by = self._config.topics.get(name, TopicSpec()).partition_by
+        return CompiledTopic(
+            name=name,
+            about=f"for {', '.join(names)}" if names else "it has no subscribers",
+            partition_by=None if by is None else self._compile_key(by),
+        )
+
+    async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
+        """The compiled target; one object for all routes that name it."""
+        if spec.name not in self._targets:
+            self._targets[spec.name] = CompiledTarget(
+                name=spec.name,
+                steps=await self._compile_steps(spec.do, f"target.{spec.name}"),
+                order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
+                placeholders=self._placeholders(spec),
+                expires=spec.expires,
+                shadow_targets=self._shadow_chooser(spec),
+                responds_once=spec.responds == "once",
+                has_default_order=spec.has_default_order,
+            )
+        return self._targets[spec.name]
+
+    def _shadow_chooser(self, spec: TargetSpec) -> Callable[[Mapping[str, str]], Sequence[str]] | None:
+        """A function from planned values to the targets that get a copy of the delivery for comparison."""
+        choose = spec.component.shadow_targets
+        if choose is None:
+            return None
+        programs = {
+            path: (self._environment.compile_template(text), QUOTING[type(text)])
+            for path, text in iter_templates(spec.options)
+        }
+        return lambda values: choose(
+            spec.options, {path: fill_template(program, quote, values) for path, (program, quote) in programs.items()}
+        )
+
+    def _placeholders(self, spec: TargetSpec) -> tuple[Placeholder, ...]:
+        """The placeholders of the target and of its members, since any member may get the delivery."""
+        specs = [spec, *(self._config.targets[name] for name in spec.members if name in self._config.targets)]
+        found = [item for part in specs for item in iter_placeholders(part.options, self._environment)]
+        return tuple({item.key: item for item in found}.values())
+
+    def compile_stand_in(self, name: str) -> CompiledTarget | None:
+        """A target that gets the deliveries of a test message in place of another target. None for an unknown name."""
+        spec = self._config.targets.get(name)
+        if spec is None:
+            return None
+        return CompiledTarget(
+            name=name,
+            steps=(),
+            order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
+            placeholders=self._placeholders(spec),
+            expires=spec.expires,
+        )
+
+    def _compile_key(self, text: str) -> KeyTemplate:
+        return KeyTemplate(self._environment.compile_template(text), self._environment.format)
+
+    async def _compile_steps(
+        self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
+    ) -> tuple[CompiledStep, ...]:
+        completed = with_attribute_defaults(specs, cases, to, self._config.targets)
+        return tuple([await self._compile_step(spec, place) for spec in completed])
+
+    async def _compile_step(self, spec: StepSpec, place: str) -> CompiledStep:
+        if spec.place[:1] == ("topic",):
+            place = f"topic.{spec.place[1]}"  # the check belongs to the topic, not to the publishing route
+        try:
+            step = await self._opener(spec, f"{place}.{spec.component.name}", self.stack)
+            members = step_members(step, spec.effect, trusted=spec.component.trusted)
+            fold_members = FoldMembers.of(step) if spec.component.stateful else FoldMembers()
+        except OptionError as error:
+            raise ConfigError([self._locate(spec, error)]) from error
+        kind = _step_kind(spec, step)
+        if kind == "remote" and not isinstance(step, (RemoteStep, SerialStep)):
+            text = f"step {spec.component.name} waits (async apply), which is not in this version of esb"
+            raise ConfigError([self._locate(spec, OptionError("", text, "make apply a plain function", code="E150"))])
+        if kind == "fold" and not isinstance(step, Fold):
+            text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
+            raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
+        return CompiledStep(
+            name=spec.component.name,
+            title=_title(spec),
+            kind=kind,
+            step=with_new_names(step, Fold if kind == "fold" else RemoteStep) if kind in ("fold", "remote") else step,
+            condition=None if spec.condition is None else self._environment.compile(spec.condition),
+            bad=spec.bad,
+            effect=spec.effect,
+            codec_traits=spec.codec_traits,
+            members=members,
+            fold_members=fold_members,
+            reads=reads_of_step(spec, self._config, self._environment, members),
+            foreign=members.foreign,
+            blocking=spec.component.blocking or members.blocking or "packed" in spec.codec_traits,
+            request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}
+            if kind == "remote"
+            else {},
+            serial=kind == "remote" and isinstance(step, SerialStep),
+            inner=tuple([await self._compile_steps(inner, place) for inner in spec.inner]),
+        )
+
+    async def _compile_request_target(self, step: StepSpec, name: str) -> CompiledTarget:
+        """A target that a step sends requests to. For a route only the time limit of its reply is set."""
+        route = requested_route(name)
+        if route is not None:
+            answer = self._config.routes[route].call_reply
+            reply_timeout = answer.timeout if answer.kind == "from" else None
+            return CompiledTarget(name=name, steps=(), order_by=None, placeholders=(), expires=reply_timeout)
+        if name not in self._config.targets:
+            raise ConfigError([self._locate(step, OptionError("", f'no target named "{name}"', code="E206"))])
+        return await self.compile_target(self._config.targets[name])
+
+    def _locate(self, spec: ComponentSpec, error: OptionError) -> Problem:
+        """The problem of an option, with its file, line and column."""
+        problem = error.problems[0]
+        option = error.option or spec.component.main
+        name = spec.component.name if option == spec.component.main else option
+        return self._config.locate((*spec.place, *name.split(".")), problem, error.offset)
+
+
+def _step_kind(spec: StepSpec, step: Any) -> StepKind:
+    effect = spec.effect
+    if effect.is_check:
+        return "check"
+    if effect.body == "read":
+        return "read"
+    if effect.body == "parts":
+        return "split"
+    if spec.component.stateful:
+        return "fold"
+    pure = isinstance(step, Block) if spec.inner else isinstance(step, Step) and not _is_async(step.apply)
+    return "pure" if pure else "remote"
+
+
+def _is_async(call: Any) -> bool:
+    code = getattr(getattr(call, "__func__", call), "__code__", None)
+    return bool(code is not None and code.co_flags & 0x80)  # CO_COROUTINE
+
+
+def _can_stream(steps: Sequence[CompiledStep], split_at: int) -> bool:
+    """Whether the body is only unwrapped and read before the split, without conditions: it can then be split in
+    pieces."""
+    before = steps[:split_at]
+    kinds = [step.effect.body for step in before if step.condition is None and not step.effect.needs_headers]
+    return kinds == ["unwrapped"] * (len(before) - 1) + ["read"] and "record" not in before[-1].codec_traits
+
+
+def _all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> list[CompiledRecipients]:
+    """Every recipient that a message of the route may have."""
+    items = [*always, *(to for case in cases for to in case.to)]
+    return [to for item in items for to in ((item,) if isinstance(item, CompiledRecipients) else item.allowed.values())]
+
+
+def _title(spec: StepSpec) -> str:
+    main = getattr(spec.options, spec.component.main or "", None)
+    return f"step {spec.component.name}" + (f" {one_line(main, 80)}" if isinstance(main, str) else "")
+
+
+def all_steps(route: CompiledRoute) -> Iterator[CompiledStep]:
+    """Every step of the route, including the steps of its cases, recipients and targets."""
+    yield from _all_steps(route.steps, route.cases, route.always)
+
+
+def hidden_fields(route: CompiledRoute) -> Iterator[str]:
+    """The names of fields that are never shown, from the configuration and from the route's contracts."""
+    yield from route.hide
+    for step in all_steps(route):
+        contract = step.members.contract
+        yield from () if contract is None else contract.secret
+
+
+def _all_steps(
+    steps: Sequence[CompiledStep], cases: Sequence[CompiledCase], always: Sequence[RecipientItem]
+) -> Iterator[CompiledStep]:
+    yield from _with_inner_steps(steps)
+    for case in cases:
+        yield from _with_inner_steps(case.steps)
+    for to in _all_recipients(cases, always):
+        yield from _with_inner_steps(to.steps)
+        if to.target is not None:
+            yield from _with_inner_steps(to.target.steps)
+
+
+def _with_inner_steps(steps: Sequence[CompiledStep]) -> Iterator[CompiledStep]:
+    """These steps, each followed by its inner steps."""
+    for step in steps:
+        yield step
+        for inner in step.inner:
+            yield from _with_inner_steps(inner)
+
+
+def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:
+    items = _all_recipients(cases, always)
+    targets = [to.target for to in items if to.target is not None]
+    texts = [item.program.text for target in targets for item in target.placeholders]
+    texts += [target.order_by.text for target in targets if target.order_by is not None]
+    return any(_all_steps((), cases, always)) or any(to.route or to.topic for to in items) or _mentions_body(texts)
+
+
+def _mentions_body(texts: Sequence[str]) -> bool:
+    return any("body" in text or "raw" in text or "xpath" in text for text in texts)
+
+
+def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template]]:
+    """Yields every template in a component's options, with its dotted path."""
+    if isinstance(options, Template):
+        yield path, options
+    elif isinstance(options, Struct):
+        for name in options.__struct_fields__:
+            yield from iter_templates(getattr(options, name), f"{path}.{name}" if path else name)
+    elif isinstance(options, Mapping):
+        for key, value in options.items():
+            yield from iter_templates(value, f"{path}.{key}" if path else str(key))
+    elif isinstance(options, (list, tuple)):
+        for index, value in enumerate(options):
+            yield from iter_templates(value, f"{path}.{index}" if path else str(index))
+
+
+def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeholder]:
+    """Yields each distinct `{CEL}` of a target's templates, in order."""
+    seen = set()
+    for _, template in iter_templates(options):
+        quote = QUOTING[type(template)]
+        for segment in environment.compile_template(template).segments:
+            if not isinstance(segment, str):
+                key = placeholder_key(segment.text, quote)
+                if key not in seen:
+                    seen.add(key)
+                    alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
+                    yield Placeholder(
+                        key, segment, quote, KeyTemplate(alone, environment.format) if quote == AS_KEY else None
+                    )
+
+
+def placeholder_key(text: str, quote: str | None) -> str:
+    """The name of a placeholder's value in a delivery. It depends only on text and quoting, so that a corrected
+    template finds the values of deliveries that were planned before."""
+    return f"{quote}:{text}" if quote else text
+
+
+def fill_template(template: TemplateProgram, quote: str | None, values: Mapping[str, str]) -> str:
+    """Fills a template from planned values. Raises KeyError for a placeholder that was not planned."""
+    if quote == AS_KEY:  # earlier releases have planned these values without a quoting
+        values = {**{placeholder_key(name, quote): value for name, value in values.items()}, **values}
+    return "".join(
+        segment if isinstance(segment, str) else values[placeholder_key(segment.text, quote)]
+        for segment in template.segments
+    )

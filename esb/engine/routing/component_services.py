@@ -1,0 +1,561 @@
+"""The services of the bus for its components. One object serves the Context of every component."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+from urllib.parse import urlsplit
+
+import msgspec
+
+from esb.auth.auths import finish_auth, for_component, open_auth
+from esb.clock import Clock, VirtualClock
+from esb.config.contracts import Contract, ContractFolder
+from esb.config.contracts.field_list import RULE_VARIABLES
+from esb.config.map_fields import Each
+from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
+from esb.config.pseudonyms import build_mask
+from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
+from esb.config.sections.lookups import expression_functions
+from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.lookup import Lookup
+from esb.config.tables.rule_finder import RuleFinder
+from esb.engine.routing.map_compiler import MapCompiler
+from esb.engine.routing.mapping import CompiledMap, MappedList
+from esb.engine.routing.masked_text import fill_masked
+from esb.engine.routing.previews import IS_PREVIEW
+from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
+from esb.engine.routing.text_template import TextTemplate
+from esb.engine.store import claim_check
+from esb.errors import MessageError, OptionError, Problem, Rejected, Unavailable
+from esb.expressions import Environment, ExpressionProblems, TemplateProgram
+from esb.expressions import Program as Compiled
+from esb.expressions.key_template import KeyTemplate, value_or_null
+from esb.expressions.tree_access import refuse_repeated
+from esb.features.counters.numbers import MAX_NAME_CHARS
+from esb.features.counters.requests import Acknowledge, AskOwner, Count, CounterReply, CounterRequest, make_ticket
+from esb.message.config_format import ConfigFormat
+from esb.message.element_text import operand_text
+from esb.message.item_scope import ONE_ITEM, ItemScope
+from esb.message.masking import Mask
+from esb.message.message import Message, MessageScope
+from esb.network.callers.gate import Gate
+from esb.network.egress import enforce_egress
+from esb.network.schema_cache import SchemaCache
+from esb.network.schema_registry import SchemaRegistry
+from esb.network.tls import Tls
+from esb.plugin.callers import Caller, Credentials
+from esb.plugin.context import DecisionTable, TextFormat
+from esb.plugin.interfaces import Auth, Codec, Context, Events, Services
+from esb.plugin.members import CodecMembers
+from esb.plugin.numbering import Acknowledgement, Numbering
+from esb.plugin.option_types import decode_option
+from esb.plugin.registry import Registry
+from esb.plugin.stragglers import Stragglers
+from esb.plugin.watchdog import allow_waiting
+from esb.redaction import Secrets
+
+log = logging.getLogger("esb.health")
+
+T = TypeVar("T")
+_MEMO_KEY: Final = "#memo"
+"""The key in the scope of a message for the values that are the same for all items of a `[*]`."""
+
+
+class Health(msgspec.Struct, frozen=True):
+    """The health of a component: `up`, `down` or `degraded`, with the reason and the time of the last change."""
+
+    state: str
+    reason: str
+    since: float
+
+
+class ScopedProgram:
+    """A compiled expression over a message, or over plain variables for options such as `ok`."""
+
+    def __init__(self, program: Compiled, services: BusServices) -> None:
+        self.text = program.text
+        self.program = program
+        self._truth = program.evaluate if program.type == "bool" else program.truth
+        self._services = services
+
+    def evaluate(self, given: Message | Mapping[str, Any], /) -> Any:
+        scope = self._services.scope(given) if isinstance(given, Message) else given
+        return self.program.evaluate(scope)
+
+    def truth(self, given: Message | Mapping[str, Any], /) -> Any:
+        if isinstance(given, Message):
+            return self._truth(self._services.scope(given))
+        return self._condition.truth(given)
+
+    @cached_property
+    def _condition(self) -> Compiled:
+        return self.program.as_condition()
+
+    def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
+        outer = self._services.scope(message)
+        scope = ItemScope(outer, item, ("body", *names, ONE_ITEM))
+        scope.memo = outer.setdefault(_MEMO_KEY, {})
+        return self.program.for_items().evaluate(scope)
+
+
+class ScopedText:
+    """A compiled template over a message, or over plain variables in a source."""
+
+    def __init__(self, program: TemplateProgram, services: BusServices) -> None:
+        self.text = program.text
+        self._program = program
+        self._services = services
+
+    def fill(self, given: Message | Mapping[str, Any], /, quote: Any = None) -> Any:
+        scope = self._services.scope(given) if isinstance(given, Message) else given
+        if quote != "log":
+            return self._program.fill(scope, quote)
+        mask = self._services.mask
+        if mask is None or not isinstance(given, Message):
+            return self._program.fill(scope)
+        return fill_masked(self._program, scope, given, mask)
+
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        return self._key.fill_text(self._services.scope(message), required=required)
+
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
+        return self._key.fill_for_lookup(self._services.scope(message))
+
+    @cached_property
+    def _key(self) -> KeyTemplate:
+        return KeyTemplate(self._program, self._services.format)
+
+
+class ScopedMapping:
+    """A compiled map over a message."""
+
+    def __init__(self, mapping: CompiledMap | MappedList, services: BusServices) -> None:
+        self._mapping = mapping
+        self._services = services
+
+    def reads(self) -> frozenset[str]:
+        """The paths of the fields that the map reads."""
+        return self._mapping.reads()
+
+    @cached_property
+    def plain(self) -> bool:
+        """Whether the map makes a plain tree of a plain body."""
+        return self._mapping.is_plain()
+
+    def apply(self, message: Message, /) -> Any:
+        return self._mapping.apply(self._services.scope(message))
+
+    def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
+        """Replaces the XML elements in a result of `apply` by their texts."""
+        self._mapping.drop_attributes(tree, warn=warn)
+
+
+class ScopedDecision(DecisionTable):
+    """A decision table over a message."""
+
+    def __init__(self, decision: Decision, services: BusServices) -> None:
+        self.name = decision.name
+        self.every = decision.match == "all"
+        self._finder = RuleFinder(decision, services.format, services.zone)
+        self._columns = tuple(decision.when)
+        self._uses = services.row_counters[f"decision.{decision.name}"]
+        self._when = [services.expression(text).program for text in decision.when.values()]
+        self._services = services
+        self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
+
+    def matching_rules(self, message: Message, /) -> Iterator[Rule]:
+        """Yields the rules that are true for the message, in order."""
+        scope = self._services.scope(message)
+        values = [operand_text(self._evaluate(program, scope)) for program in self._when]
+        if list in map(type, values):
+            for at, (program, value) in enumerate(zip(self._when, values, strict=True)):
+                if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, at)):
+                    refuse_repeated(scope, value, str(program.text), None)
+        rule = None
+        for rule in self._finder.matching_rules(values, message.key_mark):
+            self._uses.count(rule.text)
+            yield rule
+        if rule is None:
+            note_missed(("decision", self.name), dict(zip(self._columns, values, strict=True)))
+
+    def _depends_on_items(self, values: list[Any], at: int) -> bool:
+        """Whether one item of the list at this index would choose other rules than the list."""
+        find = self._finder.matching_rules
+        try:
+            rules = list(find(values))
+            return any(list(find([*values[:at], item, *values[at + 1 :]])) != rules for item in values[at])
+        except MessageError:
+            return True
+
+
+class BusServices(Services):
+    """Implements `Services` for one configuration: compiles expressions, opens components, and shares resources."""
+
+    def __init__(
+        self,
+        config: Config,
+        registry: Registry,
+        clock: Clock,
+        *,
+        checkpoint: Callable[[str, str], Awaitable[bytes | None]] | None = None,
+        message_status: Callable[[str], Awaitable[Any]] | None = None,
+    ) -> None:
+        self.config = config
+        self.registry = registry
+        self.clock = clock
+        self.zone = bus_time_zone(config)
+        self.format = ConfigFormat(config.format)
+        self.row_counters: dict[str, RowCounter] = defaultdict(RowCounter)
+        self._lookups = {
+            name: observe_lookup(lookup.with_format(self.format), self.row_counters[f"lookup.{name}"])
+            for name, lookup in config.lookups.items()
+        }
+        self._functions = functions = expression_functions(
+            msgspec.structs.replace(config, lookups=self._lookups), registry
+        )
+        self.secrets = Secrets(config.secrets, config.folder)
+        self.environment = environment_of(config, functions, self.format, secrets=self.secrets)
+        rules = environment_of(config, registry.functions, self.format, RULE_VARIABLES, self.secrets)
+        self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
+        self.healths: dict[str, Health] = {}
+        self.open_connections: Counter[str] = Counter()
+        self.stragglers = Stragglers(self.health)
+        self.auths: dict[str, Auth] = {}
+        self.gate = Gate(clock, delays=not isinstance(clock, VirtualClock))
+        self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
+        self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
+        self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
+        self.counters: AskOwner | None = None
+        self.only_previews = False
+        self._checkpoint = checkpoint
+        self._message_status = message_status
+        self._stack = AsyncExitStack()
+        self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
+        self._shared: dict[object, asyncio.Future[Any]] = {}
+        self._maps = MapCompiler(config.maps, self.environment)
+        self._schema_caches: dict[object, SchemaCache] = {}
+        self._scope: tuple[Message | None, Any, MessageScope | None] = (None, None, None)
+
+    def for_config(self, config: Config, registry: Registry) -> BusServices:
+        """The services for a new configuration. Shared resources stay open; health states and unchanged logins are
+        kept."""
+        services = BusServices(
+            config, registry, self.clock, checkpoint=self._checkpoint, message_status=self._message_status
+        )
+        services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
+        services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
+        services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
+        services.position_reader, services.gate = self.position_reader, self.gate
+        services.stragglers, services.counters = self.stragglers, self.counters
+        services.format.on_note = self.format.on_note
+        if config.secrets == self.config.secrets:
+            services.secrets = self.secrets  # it has the values that must be masked
+            same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
+            services.auths = {name: auth for name, auth in self.auths.items() if name in same}
+            services._schema_caches = self._schema_caches
+        return services
+
+    @cached_property
+    def mask(self) -> Mask | None:
+        """Hides the configuration's hidden fields; None when it has none."""
+        return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
+
+    def open_auths(self) -> None:
+        """Opens the configured logins that are not open yet."""
+        for spec in self.config.auth.values():
+            if spec.name not in self.auths:
+                self.auths[spec.name] = open_auth(
+                    spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
+                    authenticators=self.registry.authenticators, report=partial(self.gate.report_outage, spec.name),
+                )  # fmt: skip
+                if spec.refresh_token is not None:
+                    self._stack.push_async_callback(finish_auth, self.auths[spec.name])
+
+    async def authenticate(
+        self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
+    ) -> Caller:
+        return await self.gate.admit(component, auth, credentials, scopes, is_tentative)
+
+    async def report_login(self, component: str, address: str, refusal: Problem | None, user: str | None, /) -> None:
+        await self.gate.report_login(component, address, refusal, user)
+
+    async def __aenter__(self) -> BusServices:
+        self._stack.enter_context(enforce_egress(self.config.bus.egress))
+        self._stack.callback(self._stored_bodies.close)
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        if not self._shared:
+            await self._stack.aclose()
+            return
+        try:
+            async with asyncio.timeout(max(float(self.config.bus.drain), self.stragglers.patience)):
+                await self.stragglers.run("shared", self._stack.aclose(), "closing")
+        except TimeoutError:
+            log.error("a shared resource of a plugin was not closed in time")
+
+    def scope(self, message: Message) -> MessageScope:
+        """The variables of this message. The last ones are cached, since consecutive steps use the same message."""
+        known, _, scope = self._scope
+        if known is message and scope is not None:
+            return scope
+        scope = MessageScope(message, self.config.var, self.zone, self.format)
+        if self.config.namespaces:
+            scope["namespaces"] = self.config.namespaces
+        self._scope = (message, None, scope)
+        return scope
+
+    def context(self, spec: ComponentSpec, name: str) -> Context:
+        """The Context of one component."""
+        auth = getattr(spec, "auth", None)
+        return Context(
+            name=name,
+            folder=(spec.folder or self.config.folder).absolute(),
+            services=self,
+            clock=self.clock,
+            every=_seconds(getattr(spec, "every", None)),
+            timeout=float(getattr(spec, "timeout", 30.0)),
+            auth=None if auth is None else for_component(self.auths.get(auth)),
+            time_zone=self.config.bus.time_zone,
+            config_format=self.format,
+            id_header=getattr(spec, "id_header", None),
+            reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
+            subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
+            shares_ports={item.shared for item in self.config.listeners.values()} == {True},
+            is_traced=self.config.bus.tracing is not None,
+        )
+
+    async def open(self, spec: ComponentSpec, name: str, stack: AsyncExitStack) -> Any:
+        """Opens a component until `stack` is closed. Raises OptionError with the name of the wrong option."""
+        context = self.context(spec, name)
+        opened = await stack.enter_async_context(spec.component.open(spec.options, context))
+        stack.callback(context.stopping.set)
+        return opened
+
+    def expression(self, text: str, /) -> ScopedProgram:
+        try:
+            return ScopedProgram(self.environment.compile(text), self)
+        except ExpressionProblems as problems:
+            raise _option_error(problems) from problems
+
+    def template(self, text: str, /) -> ScopedText:
+        try:
+            return ScopedText(self.environment.compile_template(text), self)
+        except ExpressionProblems as problems:
+            raise _option_error(problems) from problems
+
+    def text_template(self, text: str, format: TextFormat, /) -> TextTemplate:
+        return TextTemplate(text, format, self._template_environments, self.scope)
+
+    @cached_property
+    def _template_environments(self) -> tuple[Environment, Environment]:
+        """They refuse variables that do not exist at a placeholder, since the linter does not see text templates."""
+        make = partial(environment_of, self.config, self._functions, self.format, secrets=self.secrets)
+        return make(MESSAGE_VARIABLES), make(MESSAGE_VARIABLES | {"item"})
+
+    def is_preview(self) -> bool:
+        return self.only_previews or IS_PREVIEW.get()
+
+    def secret(self, reference: str, /) -> str:
+        return self.secrets.read(reference)
+
+    def codec(self, name: str, options: Mapping[str, Any], /) -> Codec:
+        component = self.registry.get("codec", name)
+        if component is None:
+            known = ", ".join(self.registry.names("codec"))
+            raise OptionError("", f'no codec named "{name}"', f"codecs are {known}", code="E203")
+        values = {component.main: name, **options}
+        try:
+            decoded = msgspec.convert(values, component.options, dec_hook=decode_option)
+        except msgspec.ValidationError as error:
+            raise OptionError("", f"codec {name}: {error}") from error
+        spec = ComponentSpec(component=component, options=decoded, place=())
+        opened = component.open(decoded, self.context(spec, f"codec.{name}"))
+        codec = _enter_codec(opened)
+        CodecMembers.of(codec)  # a wrong member is logged here, not at a message
+        return codec
+
+    def schema_registry(self, url: str, auth: str | None, tls: Tls | None, folder: Path, /) -> SchemaCache:
+        """The cache of a registry. All codecs share it, also those of later configurations."""
+        key = (url, auth, auth and repr(self.config.auth.get(auth)), tls, folder)
+        if key not in self._schema_caches:
+            login = None if auth is None else self.open_registry_login(auth)
+            report = partial(self.health, f"registry.{urlsplit(url).netloc}")
+            report("up", "")  # threads change the entry later, and must not add one while the loop lists them
+            self._schema_caches[key] = cache = SchemaCache(SchemaRegistry(url, login, tls or Tls(), folder), report)
+            self._stack.callback(cache.close)
+        return self._schema_caches[key]
+
+    def open_registry_login(self, name: str) -> Auth:
+        """A login of `[auth.NAME]` that shares nothing with the event loop. Raises OptionError."""
+        spec = self.config.auth.get(name)
+        if spec is None:
+            raise OptionError("auth", f"the configuration has no [auth.{name}]")
+        if spec.kind == "ntlm" or spec.checks_callers or spec.refresh_token is not None:
+            hint = "write basic, bearer, header, or oauth2 without a refresh token"
+            raise OptionError("auth", f"[auth.{name}] is no login for a schema registry", hint, code="E188")
+        return open_auth(spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock)
+
+    def contract(self, name: str, /) -> Contract:
+        return self.contracts.get(name)
+
+    def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = (), /) -> ScopedMapping:
+        if each is None:
+            return ScopedMapping(self._maps.compile(name), self)
+        return ScopedMapping(self._maps.compile_list(Each.of_options(each, by, name, ())), self)
+
+    def lookup(self, name: str, /) -> Lookup:
+        return _require(name, self._lookups, "lookup")
+
+    def decision(self, name: str, /) -> ScopedDecision:
+        return ScopedDecision(_require(name, self.config.decisions, "decision table"), self)
+
+    def resource(self, path: str, /) -> Path:
+        folder = self.config.folder.resolve()
+        found = (folder / path).resolve()
+        if not found.is_relative_to(folder):
+            raise OptionError("", f'"{path}" is outside the folder of the configuration', code="E121")
+        if (
+            self.config.snapshot_folder is not None
+            and (self.config.snapshot_folder / found.relative_to(folder)).is_file()
+        ):
+            return self.config.snapshot_folder.resolve() / found.relative_to(folder)
+        if not found.is_file():
+            raise OptionError("", f'file not found: "{found.relative_to(folder)}"', code="E121")
+        return found
+
+    def stylesheet(self, path: str, /) -> Any:
+        from esb.config.xslt.stylesheet import read_stylesheet
+
+        try:
+            return read_stylesheet(self.resource(path), self.config.folder)
+        except ValueError as error:
+            raise OptionError("", f"no stylesheet: {error}", code="E234") from error
+
+    def function(self, reference: str, /) -> Callable[..., Any]:
+        return self.registry.function(reference)
+
+    def listener(self, name: str, /) -> Listener:
+        found = self.config.listeners.get(name)
+        if found is None:
+            known = ", ".join(self.config.listeners)
+            raise OptionError("listener", f'no listener named "{name}"', f"listeners are {known}", code="E214")
+        return found
+
+    @cached_property
+    def numberings(self) -> Mapping[str, Numbering]:
+        """The numbering of each format that has one, by media type."""
+        return self.registry.numberings()
+
+    def lacks_numbers(self, body: bytes, media_type: str, /) -> bool:
+        numbering = self.numberings.get(media_type)
+        return numbering is not None and numbering.is_lacking(body)
+
+    async def ask_counters(self, request: CounterRequest) -> CounterReply:
+        """Sends a request to the store that owns the counters. Raises Unavailable."""
+        if self.counters is None:
+            raise Unavailable("only a running bus has counters", code="D800")
+        return await self.counters(request)
+
+    async def next_number(self, counter: str, key: str, /) -> int:
+        if not 0 < len(counter) <= MAX_NAME_CHARS or not counter.isprintable():
+            raise Rejected(f"the name of a counter has 1 to {MAX_NAME_CHARS} printable characters", code="D801")
+        return (await self.ask_counters(Count([make_ticket(counter, key)], [counter]))).numbers[0]
+
+    async def record_acknowledgements(self, answers: Sequence[Acknowledgement], /) -> Sequence[str]:
+        return (await self.ask_counters(Acknowledge(answers))).unknown
+
+    def namespaces(self) -> Mapping[str, str]:
+        return self.config.namespaces
+
+    def health(self, component: str, state: str, reason: str, /) -> None:
+        before = self.healths.get(component)
+        reason = self.mask.text(reason) if reason and self.mask is not None else reason
+        if before is None or (before.state, before.reason) != (state, reason):
+            self.healths[component] = Health(state, reason, self.clock.now())
+            if state != "up":
+                log.warning(
+                    "%s is %s: %s", component, state, reason, extra={"component": component, "event": f"health.{state}"}
+                )
+            elif before is not None:
+                log.info("%s is up again", component, extra={"component": component, "event": "health.up"})
+
+    def count_connections(self, component: str, change: int, /) -> None:
+        self.open_connections[component] += change
+
+    async def checkpoint(self, source: str, name: str, /) -> bytes | None:
+        return None if self._checkpoint is None else await self._checkpoint(source, name)
+
+    async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None:
+        if self.checkpoint_writer is not None:
+            await self.checkpoint_writer(source, checkpoint)
+
+    async def positions(self, source: str, /) -> Mapping[str, int]:
+        return {} if self.position_reader is None else await self.position_reader(source)
+
+    async def message_status(self, uid: str, /) -> Any:
+        return None if self._message_status is None else await self._message_status(uid)
+
+    def events(self, subscription: str, /) -> AbstractAsyncContextManager[Events]:
+        assert self.subscriptions is not None, "events need a running bus"
+        return self.subscriptions(subscription)
+
+    def body_reference(self, uid: str, data: bytes, /) -> str:
+        return claim_check.make_reference(uid, data)
+
+    def load_body(self, reference: str, /) -> tuple[bytes, str] | None:
+        return self._stored_bodies.read(reference)
+
+    async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]], /) -> Any:
+        """Opens a shared resource at the first call. Concurrent callers wait for it and get the same error."""
+        if key not in self._shared:
+            future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+            self._shared[key] = future
+            try:
+                future.set_result(await self._stack.enter_async_context(open()))
+            except BaseException as error:
+                del self._shared[key]
+                future.set_exception(error)
+                future.exception()
+                raise
+        return await asyncio.shield(self._shared[key])
+
+    async def thread(self, call: Callable[..., Any], /, *arguments: Any) -> Any:
+        return await asyncio.to_thread(call, *arguments)
+
+    def waiting(self, seconds: float, /) -> AbstractContextManager[None]:
+        return allow_waiting(seconds)
+
+
+def _require(name: str, known: Mapping[str, T], kind: str) -> T:
+    if name in known:
+        return known[name]
+    names = ", ".join(known) or "none"
+    raise OptionError("", f'no {kind} named "{name}"', f"there is {names}", code="E355")
+
+
+def _enter_codec(opened: AbstractAsyncContextManager[Codec]) -> Codec:
+    """Enters the context manager of a codec, which must not wait."""
+    entering = opened.__aenter__()
+    try:
+        entering.send(None)
+    except StopIteration as ready:
+        codec: Codec = ready.value
+        return codec
+    raise OptionError("", "a codec may not wait while it is opened")
+
+
+def _option_error(problems: ExpressionProblems) -> OptionError:
+    finding = problems.findings[0]
+    return OptionError("", finding.message, finding.hint, code=finding.code, offset=finding.offset)
+
+
+def _seconds(value: float | None) -> float | None:
+    return None if value is None else float(value)

@@ -1,0 +1,85 @@
+"""Compiles the maps of a configuration. A map is compiled once for each set of named values that it can see."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache, partial
+
+from msgspec.structs import replace
+
+from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, item_variables
+from esb.engine.routing.mapping import CompiledMap, Field, InnerMap, MappedList
+from esb.errors import OptionError
+from esb.expressions import Environment
+from esb.expressions.repetition_codegen import item_origin
+from esb.expressions.selectors import EVERY
+from esb.expressions.values import type_name
+from esb.message.item_scope import ONE_ITEM
+
+
+class MapCompiler:
+    """The compiled maps. Its methods raise ExpressionProblems, and OptionError for an unknown map."""
+
+    def __init__(self, specs: Mapping[str, MapSpec], environment: Environment) -> None:
+        self._specs = specs
+        self._environment = environment
+        self._maps: dict[tuple[str, bool, frozenset[tuple[str, str]]], CompiledMap] = {}
+
+    def compile(self, name: str) -> CompiledMap:
+        """The map of a body."""
+        return self._compile(name, {}, {}, is_for_items=False)
+
+    def compile_list(self, each: Each) -> MappedList:
+        """The list that a map makes of the items of a body."""
+        self._spec(each.map)
+        field = self._compile_entry(MapEntry("field", (MappedList.KEY,), each), f"map.{each.map}", {}, {})
+        return MappedList(self._build(f"{each.map}[*]", [field], is_for_items=False))
+
+    def _spec(self, name: str) -> MapSpec:
+        if name not in self._specs:
+            raise OptionError("", f'no map named "{name}"', f"maps are {', '.join(self._specs)}", code="E207")
+        return self._specs[name]
+
+    def _compile(
+        self, name: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None], *, is_for_items: bool
+    ) -> CompiledMap:
+        """`types` are those of the named values, and `makers` are the maps that have made the items of such values."""
+        key = (name, is_for_items, frozenset(types.items()))
+        if key not in self._maps:
+            fields: list[Field] = []
+            for entry in self._spec(name).entries:
+                fields.append(field := self._compile_entry(entry, f"map.{name}", types, makers))
+                if entry.role == "let":
+                    types = {**types, entry.path[0]: self._type_of(entry, types)}
+                    makers = {**makers, entry.path[0]: field.maker}
+            self._maps[key] = self._build(name, fields, is_for_items=is_for_items)
+        return self._maps[key]
+
+    def _build(self, name: str, fields: list[Field], *, is_for_items: bool) -> CompiledMap:
+        environment = self._environment
+        mapping = CompiledMap(name, fields, environment.functions, environment.budget, is_for_items=is_for_items)
+        environment.add_group(mapping)
+        return mapping
+
+    def _type_of(self, entry: MapEntry, types: Mapping[str, str]) -> str:
+        if isinstance(entry.value, Computed):
+            return self._environment.compile(entry.value.text, types).named_type
+        return type_name(entry.value.value) if isinstance(entry.value, Fixed) else "list"
+
+    def _compile_entry(
+        self, entry: MapEntry, prefix: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None]
+    ) -> Field:
+        field = Field(entry.role, entry.path, f"{prefix}.{entry.label}")
+        value, compiled = entry.value, self._environment.compile
+        if isinstance(value, Fixed):
+            return replace(field, value=value.value)
+        if isinstance(value, Computed):
+            program = compiled(value.text, types)
+            source = item_origin(program.tree, {})
+            maker = makers.get(source[0]) if source[1:] == (ONE_ITEM,) else None
+            return replace(field, program=program.with_all_matches() if entry.role == "let" else program, maker=maker)
+        by = tuple(compiled(key.text, {**types, **item_variables(is_grouped=False)}) for key in value.by)
+        inner_types = {**types, **item_variables(is_grouped=bool(by))}
+        inner = cache(partial(self._compile, value.map, inner_types, makers, is_for_items=True))
+        program = compiled(value.items.text, types).with_all_matches(EVERY)
+        return replace(field, program=program, by=by, inner=inner, maker=inner)

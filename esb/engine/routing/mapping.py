@@ -1,0 +1,407 @@
+"""`[map.NAME]`: builds a new tree field by field; each field is an expression over the message."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import cached_property, partial
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.engine.routing.map_scopes import NamedScope, each_use, item_scopes, program_in, value_origin
+from esb.errors import ExpressionError, MissingField, StepTimeout
+from esb.expressions import Optional, Program
+from esb.expressions.codegen import ExpressionCompiler
+from esb.expressions.error_mapping import LazyMissingField
+from esb.expressions.fields_read import root_of
+from esb.expressions.functions import Function
+from esb.expressions.invariants import ITEM_VARIABLES, InvariantParts, keep_result
+from esb.expressions.program import EvaluateFunction, build_function
+from esb.expressions.repetition_codegen import item_origin, known_origins
+from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
+from esb.expressions.tree_access import unwrap_optional
+from esb.expressions.values import Uint, describe_value
+from esb.message.element_text import element_text, is_attribute
+from esb.message.item_scope import ItemScope
+from esb.message.value_rules import has_no_value
+
+log = logging.getLogger("esb.steps")
+InnerMap = Callable[[], "CompiledMap"]
+_CEL_TYPES: Final = frozenset({Optional, Uint})
+"""Types of the expression engine that a plain tree cannot contain."""
+_MAYBE_CEL_TYPES: Final = ("dyn", "optional_type", "uint")
+_PLAIN_FUNCTIONS: Final = ("int", "decimal", "string")
+"""Functions that always return a plain value."""
+_MAX_INLINE_DEPTH: Final = 3
+"""Inner maps that are compiled into the function of the outer one. Python allows 20 nested blocks."""
+
+
+class Field(Struct, frozen=True):
+    """One entry of a map (see `MapEntry`): a constant `value`, or the result of `program`. With `inner` that result is
+    a list, and each element, or each group with the keys `by`, is mapped. `place` names the field in errors. `maker` is
+    the map that has made the items of the value, here or in a named value."""
+
+    role: str
+    path: tuple[str, ...]
+    place: str
+    value: Any = None
+    program: Program | None = None
+    inner: InnerMap | None = None
+    by: tuple[Program, ...] = ()
+    maker: InnerMap | None = None
+
+    def evaluate(self, scope: Mapping[str, Any], *, by_field: bool = False) -> Any:
+        """The value of this field. Raises ExpressionError; an inner map names its field only with `by_field`."""
+        if self.program is None:
+            return self.value
+        if self.inner is None:
+            return program_in(self.program, scope).evaluate(scope)
+        mapping = self.inner()
+        apply = mapping.apply_by_field if by_field else mapping.prepare()
+        return [apply(item) for item in item_scopes(self.program, scope, mapping.programs, self.by)]
+
+    def evaluate_named(self, scope: Mapping[str, Any]) -> Any:
+        """The value of a `let`. A missing field keeps its own place, so that the reader can tell which one it is."""
+        try:
+            if self.inner is None:
+                return self.evaluate(scope)
+            return _run_or_explain(self.evaluate, partial(self.evaluate, by_field=True), scope)
+        except LazyMissingField:
+            raise
+        except ExpressionError as error:
+            raise _with_place(error, self.place) from error
+
+    @property
+    def origin(self) -> tuple[str, ...]:
+        """The path of the message that the value comes from."""
+        return () if self.program is None or self.inner is not None else value_origin(self.program.tree)
+
+    @property
+    def may_be_element(self) -> bool:
+        """Whether the value, or its items, can come from the message as they are."""
+        match None if self.program is None else self.program.tree:
+            case None | MapLiteral():
+                return False
+            case Call(name=name, operand=None) if name in _PLAIN_FUNCTIONS:
+                return self.inner is not None
+            case Macro(name="map", arguments=(*_, MapLiteral())):
+                return self.inner is not None
+        return True
+
+    def without_attributes(self, value: Any, *, warn: bool) -> Any:
+        """The value of this field with texts in the place of XML elements."""
+        if self.maker is None or type(value) is not list:
+            return _texts_of(value)
+        for item in value:
+            self.maker().drop_attributes(item, warn=warn)
+        return value
+
+    def is_plain(self, within: frozenset[str]) -> bool:
+        """Whether the value is certainly plain when the body is plain."""
+        if self.program is None:
+            return type(self.value) in (str, int, bool)
+        return _is_plain(self.program.tree) and (self.inner is None or self.inner().is_plain(within))
+
+
+class CompiledMap:
+    """One compiled map. It is pure. The fields have the order of the configuration."""
+
+    def __init__(
+        self, name: str, entries: Sequence[Field], functions: Mapping[str, Function], budget: int, *, is_for_items: bool
+    ) -> None:
+        self.name = name
+        self.programs = tuple(field.program for field in entries)
+        self._entries = entries
+        self._fields = fields = [field for field in entries if field.role != "let"]
+        parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
+        self._taken_whole = [
+            (field.path[:-1], field.path[-1], field)
+            for field in fields
+            if field.role == "field" and field.may_be_element and field.path not in parents
+        ]
+        self._copies = [field for field in fields if field.role == "copy"]
+        self._written = parents | {field.path for field in fields}
+        self._warned: set[str] = set()
+        self._functions = functions
+        self._budget = budget
+        self._is_for_items = is_for_items
+        self._function: EvaluateFunction | None = None
+
+    def reads(self, within: frozenset[str] = frozenset()) -> frozenset[str]:
+        """The paths of the fields that the map reads. The paths of a map for list elements begin with the list's
+        path."""
+        found: set[str] = set()
+        for field in reversed(self._entries):
+            if field.role == "let":
+                found = _rooted(
+                    found, {field.path[0]: () if field.inner or not field.program else field.program.fields}
+                )
+            found |= self._reads_of(field, within)
+        return frozenset(found)
+
+    def _reads_of(self, field: Field, within: frozenset[str]) -> frozenset[str]:
+        above = frozenset[str]() if field.program is None else field.program.fields
+        if field.inner is None or self.name in within:
+            return above
+        inner = field.inner().reads(within | {self.name}).union(*(key.fields for key in field.by))
+        roots = {"item": above, "outer": {"item" if self._is_for_items else "body"}, "index": frozenset[str]()}
+        return above | _rooted(inner, {**roots, "group": above} if field.by else roots)
+
+    @cached_property
+    def _named(self) -> list[tuple[str, EvaluateFunction, tuple[str, ...]]]:
+        """The name of each named value, its function, and the path that it comes from."""
+        return [(let.path[0], self._function_of(let), let.origin) for let in self._entries if let.role == "let"]
+
+    def _function_of(self, let: Field) -> EvaluateFunction:
+        """A list that does not use the item is made once for all items."""
+        if let.inner is None or let.program is None or not self._is_for_items:
+            return let.evaluate_named
+        variables = InvariantParts(let.program.tree, self._functions, frozenset()).reads
+        variables = variables.union(map(root_of, self._reads_of(let, frozenset())))
+        return (
+            keep_result(let.evaluate_named, variables) if variables.isdisjoint(ITEM_VARIABLES) else let.evaluate_named
+        )
+
+    def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
+        """Whether its code can stand in that of the outer map: no map in it needs a scope of its own for each item."""
+        roots = {root_of(path) for program in self.programs if program for path in program.fields}
+        if not depth or len(self._fields) < len(self._entries) or not roots.isdisjoint(("index", "outer")):
+            return False
+        return all(not field.by and field.inner().can_inline(depth - 1) for field in self._fields if field.inner)
+
+    def is_plain(self, within: frozenset[str] = frozenset()) -> bool:
+        """Whether the map certainly makes a plain tree of a plain body (see `Decoded`)."""
+        return self.name in within or all(field.is_plain(within | {self.name}) for field in self._fields)
+
+    def apply(self, scope: Mapping[str, Any]) -> dict[str, Any]:
+        """The new tree. Raises ExpressionError or MissingField with the map's field as its place."""
+        tree: dict[str, Any] = _run_or_explain(self._function or self.prepare(), self.apply_by_field, scope)
+        return tree
+
+    def apply_by_field(self, scope: Mapping[str, Any]) -> dict[str, Any]:
+        """The new tree, evaluated field by field. Slower than `apply`, but an error names its field."""
+        tree: dict[str, Any] = {}
+        scope = self._with_named_values(scope)
+        for field in self._fields:
+            try:
+                value = field.evaluate(scope, by_field=True)
+            except ExpressionError as error:
+                raise _with_place(error, field.place) from error
+            (_copy_fields if field.role == "copy" else _set_field)(tree, field.path, value, field.place)
+        return tree
+
+    def _with_named_values(self, scope: Mapping[str, Any]) -> Mapping[str, Any]:
+        for name, compute, names in self._named:
+            scope = NamedScope(scope, name, compute, names)
+        return scope
+
+    def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
+        """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
+        for parents, name, field in self._taken_whole:
+            owner = _object_at(tree, parents) if parents else tree
+            value = owner.get(name)
+            if type(value) is not dict and type(value) is not list:
+                continue
+            if warn and field.maker is None and field.place not in self._warned:
+                self._warn_of_attributes(field, value if type(value) is list else [value])
+            owner[name] = field.without_attributes(value, warn=warn)
+        for field in self._copies:
+            owner = _object_at(tree, field.path)
+            copied = {name: value for name, value in owner.items() if (*field.path, name) not in self._written}
+            if warn and field.place not in self._warned:
+                self._warn_of_attributes(field, list(copied.values()))
+            owner.update((name, _texts_of(value)) for name, value in copied.items())
+
+    def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
+        """Logs the first attribute that a field leaves out and that no other field takes."""
+        for key in (key for value in values if element_text(value) is not value for key in value):
+            if is_attribute(key) and not any(key in program.text for program in self.programs if program):
+                self._warned.add(field.place)
+                hint = "write attributes = true or false in the map step"
+                log.warning("%s leaves out the attribute %.80s; %s", field.place, key, hint)
+                return
+
+    def prepare(self) -> EvaluateFunction:
+        """The function that makes the whole tree at once; its errors name no field. It is generated at the first
+        call."""
+        if self._function is None:
+            compiler = ExpressionCompiler(self._functions)
+            compiler.namespace |= {
+                "OWN": _CEL_TYPES,
+                "put": _set_field,
+                "copy": _copy_fields,
+                "listed": _require_list,
+                "Inner": ItemScope,
+            }
+            if self._named:
+                compiler.add_line(f"s = {compiler.constant(self._with_named_values)}(s)")
+            self.write_lines(compiler, "d")
+            compiler.add_line("return d")
+            self._function = build_function(compiler.module_source(), compiler, f"map.{self.name}", self._budget)[1]
+        return self._function
+
+    def write_lines(self, writer: ExpressionCompiler, tree: str) -> None:
+        """Writes the code that makes the new tree in the variable `tree`."""
+        writer.add_line(f"{tree} = {{}}")
+        started: set[tuple[str, ...]] = set()
+        for field in self._fields:
+            writer.changing = ITEM_VARIABLES if self._is_for_items else frozenset()
+            _write_field(field, writer, tree, new=started.isdisjoint((field.path[:1], ())))
+            started.add(field.path[:1])
+
+
+class MappedList:
+    """The list that a step with `each` makes. `mapping` has it as its only field."""
+
+    KEY: Final = "each"
+
+    def __init__(self, mapping: CompiledMap) -> None:
+        self._mapping = mapping
+        self.reads = mapping.reads
+        self.is_plain = mapping.is_plain
+
+    def apply(self, scope: Mapping[str, Any]) -> Any:
+        """The new list. Raises like `CompiledMap.apply`."""
+        return self._mapping.apply(scope)[self.KEY]
+
+    def drop_attributes(self, items: Any, *, warn: bool) -> None:
+        """Replaces the XML elements that the fields of the items have taken by their texts."""
+        self._mapping.drop_attributes({self.KEY: items}, warn=warn)
+
+
+def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Mapping[str, Any]) -> Any:
+    """The result of `run`. After an error `explain` takes over, which names the field that fails."""
+    try:
+        return run(scope)
+    except (StepTimeout, MemoryError):
+        raise
+    except Exception as error:
+        if isinstance(error, ExpressionError) and error.place.startswith("map."):
+            raise  # a named value has explained it; to do so at each level would double the work there
+    return explain(scope)  # outside the block, so that the next error has no context
+
+
+def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set[str]:
+    """The paths, with the paths that a variable stands for in its place."""
+    return {one + path[len(root_of(path)) :] for path in paths for one in roots.get(root_of(path), (root_of(path),))}
+
+
+def _write_field(field: Field, writer: ExpressionCompiler, tree: str, *, new: bool) -> None:
+    """Writes the lines that set one field. `new`: no earlier field has set anything at the beginning of its path."""
+    if field.program is None:
+        kind, value = "", writer.constant(field.value)
+    elif field.inner is None:
+        kind, value = field.program.type, writer.metered_value(field.program.tree)
+    elif field.by or not field.inner().can_inline():
+        kind, value = "", writer.assign(f"{writer.constant(field.evaluate)}(s)", None)
+    else:
+        kind, value = "", _write_each(field.program, field.inner, writer, writer.metered_value(field.program.tree))
+    call = f"{'copy' if field.role == 'copy' else 'put'}({tree}, {field.path!r}, {value}, {field.place!r})"
+    if field.role == "copy" or (len(field.path) > 1 and not new):
+        writer.add_line(call)
+        return
+    written = value
+    for key in field.path[:0:-1]:
+        value = f"{{{key!r}: {value}}}"
+    if kind in _MAYBE_CEL_TYPES:
+        writer.add_line(f"if type({written}) in OWN: {call}")
+        writer.add_line(f"else: {tree}[{field.path[0]!r}] = {value}")
+    else:
+        writer.add_line(f"{tree}[{field.path[0]!r}] = {value}")
+
+
+def _write_each(program: Program, inner: InnerMap, writer: ExpressionCompiler, elements: str) -> str:
+    """Writes the loop that maps each list element, with the element as `item`. Returns the name of the new list."""
+    result, item, one = writer.new_name("l"), writer.new_name("i"), writer.new_name("d")
+    known = known_origins(writer)
+    names = writer.origins[item] = item_origin(program.tree, known)
+    scope = f"Inner({writer.scope}, {item}, full_names(s, {names!r}))"
+    use = writer.constant(each_use(program, inner().programs, known))
+    elements = f"{elements} if type({elements}) is list else listed(as_list(s, {elements}, {use}))"
+    writer.add_line(f"{result} = []")
+    with writer.indented(f"for {item} in ({elements}):", block=True), writer.bound({"item": item}, scope):
+        inner().write_lines(writer, one)
+        writer.add_line(f"{result}.append({one})")
+    return result
+
+
+def _is_plain(node: Any, names: frozenset[str] = frozenset({"body", "item"})) -> bool:
+    """Whether an expression returns a field of the body unchanged, certainly a text or an exact number, or lists and
+    objects of such values. `names` are the variables that are plain."""
+    match node:
+        case Constant(value=value):
+            return value is None or type(value) in (str, int, bool)
+        case Name(name=name):
+            return name in names
+        case Select(operand=operand, optional=False) | Index(operand=operand, optional=False):
+            return _is_plain(operand, names) or (isinstance(operand, Name) and operand.name == "header")
+        case Call(name=name, operand=None):
+            return name in _PLAIN_FUNCTIONS
+        case MapLiteral(entries=entries, optional=()):
+            return all(_is_text(key) and _is_plain(value, names) for key, value in entries)
+        case Macro(name="map", operand=operand, variables=(variable,), arguments=(*_, result)):
+            return _is_plain(operand, names) and _is_plain(result, names | {variable})
+    return False
+
+
+def _is_text(node: Any) -> bool:
+    return isinstance(node, Constant) and type(node.value) is str
+
+
+def _require_list(elements: Any) -> list[Any]:
+    if not isinstance(elements, list):
+        raise TypeError("no list")
+    return elements
+
+
+def _texts_of(value: Any) -> Any:
+    return [element_text(item) for item in value] if type(value) is list else element_text(value)
+
+
+def _object_at(tree: Any, path: tuple[str, ...]) -> dict[str, Any]:
+    """The object at a path; an empty one when there is none."""
+    for key in path:
+        tree = tree.get(key) if type(tree) is dict else None
+    return tree if type(tree) is dict else {}
+
+
+def _set_field(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
+    """Sets a field; an optional without a value leaves it out."""
+    if type(value) is Optional:
+        if not value.has_value:
+            return
+        value = value.value
+    elif type(value) is Uint:
+        value = int(value)
+    _own_object(tree, path[:-1], place)[path[-1]] = value
+
+
+def _copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
+    """Sets all fields of the value in the object at the path. No value has no fields."""
+    value = unwrap_optional(value)
+    if isinstance(value, Mapping):
+        _own_object(tree, path, place).update(value)
+    elif not has_no_value(value):
+        raise ExpressionError(f"{place} needs an object, and this is {describe_value(value)}", code="M254", place=place)
+
+
+def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
+    """The object at a path. Its parents are copied, since an earlier field may have taken them from the
+    message."""
+    for key in path:
+        inner = tree.get(key, {})
+        if not isinstance(inner, dict):
+            raise ExpressionError(f"{place} cannot be set: {key} is not a map", code="M282", place=place)
+        inner = dict(inner)
+        tree[key] = inner
+        tree = inner
+    return tree
+
+
+def _with_place(error: ExpressionError, place: str) -> ExpressionError:
+    """The error with the field as its place. A place that an inner map has set is kept."""
+    kind = MissingField if isinstance(error, MissingField) else ExpressionError
+    placed = error.place.startswith("map.")
+    text = str(error) if placed else f"{place}: {error}"
+    return kind(text, code=error.code, text=error.text, offset=error.offset, place=error.place if placed else place)

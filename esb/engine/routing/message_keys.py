@@ -1,0 +1,80 @@
+"""Computes the idempotency key and the business keys of a message or of a part."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from esb.config.model import RouteSpec
+from esb.engine.store.records import BusinessKeys, PartKey
+from esb.errors import MessageError
+from esb.expressions.key_template import FilledKey, KeyTemplate
+from esb.message.message import Message, MessageScope
+from esb.message.value_rules import with_keys
+
+SPLIT_HINT = "; this is the whole message: for a field of each part write the option beside split"
+
+_encode_sorted = msgspec.json.Encoder(enc_hook=str, order="sorted").encode
+
+
+def _named(option: str, error: MessageError, hint: str) -> MessageError:
+    return MessageError(f"{option}: {error}{hint}", code=error.code, place=error.place)
+
+
+def fill_once(text: KeyTemplate, scope: MessageScope, hint: str = "") -> FilledKey:
+    """The idempotency key. Raises MessageError, which names the option."""
+    try:
+        return text.fill(scope)
+    except MessageError as error:
+        raise _named("once", error, hint) from error
+
+
+def fill_business_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope, hint: str = "") -> BusinessKeys:
+    """The values of business keys. A list stays a list, so that each item finds the message. Raises MessageError."""
+    found: dict[str, str | list[str]] = {}
+    for name, text in keys.items():
+        try:
+            value = text.fill_items(scope)
+        except MessageError as error:
+            raise _named(f"keys.{name}", error, hint) from error
+        if value is not None:
+            found[name] = value
+    return found
+
+
+def fill_present_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope) -> BusinessKeys:
+    """The business keys that a message with bad data has, so that a search and an erasure find it."""
+    found: dict[str, str | list[str]] = {}
+    for name, text in keys.items():
+        with suppress(MessageError):
+            found |= fill_business_keys({name: text}, scope)
+    return found
+
+
+def fill_part_key(text: KeyTemplate, part: Message, scope: MessageScope, route: RouteSpec) -> PartKey:
+    """The idempotency key of a part. Raises MessageError, also for an empty cell: such rows would count as one."""
+    key = fill_once(text, scope)
+    if not key.text.strip():
+        raise MessageError(f"once: {text.text} is empty", code="M251", place="once")
+    as_written = partial(content_digest, part.body, part.raw)
+    by_value = partial(_digest_by_value, part.body, part.raw, part.key_mark)
+    own, other = (by_value, as_written) if key.is_by_value else (as_written, by_value)
+    return PartKey(key.text, own(), float(route.once_for), route.duplicate, key.other, other, key.is_by_value)
+
+
+def _digest_by_value(tree: Any, raw: bytes, decimal_mark: str) -> bytes:
+    """The digest in which 100 and 100.0 are the same. It never equals that of format 1."""
+    return content_digest({"by value": with_keys(tree, decimal_mark)}, raw)
+
+
+def content_digest(tree: Any, raw: bytes) -> bytes:
+    """The SHA-256 of a part's values. A spreadsheet may change quotes, line ends and the order of the columns."""
+    try:
+        return hashlib.sha256(_encode_sorted(tree)).digest()
+    except (TypeError, ValueError):
+        return hashlib.sha256(raw).digest()

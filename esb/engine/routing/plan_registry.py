@@ -1,0 +1,151 @@
+"""Finds the planner of a message. A message is always planned by the configuration that accepted it, however old that
+is."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from zoneinfo import ZoneInfo
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.loader import load
+from esb.config.locations import encode_config, restore_config
+from esb.config.model import Config
+from esb.engine.routing.compiled_route import RouteCompiler
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.planner import Planner
+from esb.engine.store.store import Store
+from esb.errors import ConfigError, EsbError, Problem
+from esb.plugin.registry import Registry
+
+log = logging.getLogger("esb.routing")
+
+MAX_OLDER_CONFIGS = 8
+"""Older configurations whose planners stay in memory. Other planners are built again when needed."""
+
+
+class RoutePlanners(dict[str, Planner]):
+    """The planners of one configuration, by route; `steps` closes the steps of all.
+
+    A planner refers to the planners of the routes that it hands messages to, but not to this dict: a reference cycle
+    would be freed by the garbage collector, which blocks the loop."""
+
+    def __init__(self, steps: AsyncExitStack) -> None:
+        super().__init__()
+        self.steps = steps
+
+
+async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneInfo) -> RoutePlanners:
+    """Compiles the planners of every route that this machine can run. Raises ConfigError with all problems at once.
+    Other tasks run between two routes."""
+    planners = RoutePlanners(compiler.stack)
+    following: dict[str, dict[str, Planner]] = {name: {} for name in config.routes}
+    problems: list[Problem] = []
+    for spec in config.routes.values():
+        if spec.name in config.stopped_routes:
+            continue
+        try:
+            compiled = await compiler.compile_route(spec)
+        except ConfigError as error:
+            problems.extend(error.problems)
+        else:
+            found = following[spec.name].get
+            planners[spec.name] = Planner(compiled, config.var, zone, found, config.bus.name, compiler.compile_stand_in)
+        await asyncio.sleep(0)
+    if problems:
+        raise ConfigError(problems)
+    for name, spec in config.routes.items():
+        following[name] |= {route: planners[route] for route in spec.next_routes if route in planners}
+    return planners
+
+
+class PlanRegistry:
+    """The planners of the running configuration, and of older ones whose messages are not fully planned."""
+
+    def __init__(self, config: Config, registry: Registry, store: Store, clock: Clock) -> None:
+        self._config = config
+        self._registry = registry
+        self._store = store
+        self._clock = clock
+        self._planners = RoutePlanners(AsyncExitStack())
+        self._older: dict[str, RoutePlanners] = {}
+        self._stopped: dict[str, Mapping[str, str]] = {}
+        self._rebuilding = asyncio.Lock()
+
+    async def build(self, config: Config, services: BusServices) -> RoutePlanners:
+        """The planners of a new configuration. Raises ConfigError."""
+        compiler = RouteCompiler(config, services.environment, services.open, AsyncExitStack(), services.numberings)
+        return await compile_planners(config, compiler, services.zone)
+
+    async def store_config(self, config: Config) -> None:
+        """Stores the text of a configuration. Call this before a message refers to its hash."""
+        if await self._store.definition(config.hash) is None:
+            await self._store.save_definition(config.hash, "table", await asyncio.to_thread(encode_config, config))
+
+    def activate(self, config: Config, registry: Registry, planners: RoutePlanners) -> None:
+        """Makes this the running configuration, which accepts new messages."""
+        if self._planners:
+            self.add_older(self._config, self._planners)
+        self._config, self._registry, self._planners = config, registry, planners
+
+    def add_older(self, config: Config, planners: RoutePlanners) -> None:
+        """Adds the planners of a configuration that does not run, or no longer, for its messages."""
+        self._older.pop(config.hash, None)
+        self._older[config.hash] = planners
+        self._stopped[config.hash] = config.stopped_routes
+        while len(self._older) > MAX_OLDER_CONFIGS:
+            oldest = next(iter(self._older))
+            del self._older[oldest], self._stopped[oldest]
+
+    async def close(self) -> None:
+        """Closes the steps of all planners. No message can be planned afterwards."""
+        for planners in (self._planners, *self._older.values()):
+            await planners.steps.aclose()
+
+    def current(self, route: str) -> Planner | None:
+        """The running configuration's planner of a route; None for an unknown route, or one that this machine cannot
+        run."""
+        return self._planners.get(route)
+
+    def all(self) -> Mapping[str, Planner]:
+        """The planners of the running configuration, by route."""
+        return self._planners
+
+    async def planner(self, route: str, config_hash: str) -> Planner | None:
+        """The planner of a route in the configuration that accepted a message; the hash "" means the running one."""
+        if config_hash in ("", self._config.hash):
+            return self._planners.get(route)
+        if config_hash not in self._older:
+            # Two rebuilds at once would write the same files, and one of them would read a broken configuration.
+            async with self._rebuilding:
+                if config_hash not in self._older:
+                    self.add_older(*await self._rebuild(config_hash))
+        return self._older[config_hash].get(route)
+
+    def is_stopped(self, route: str, config_hash: str) -> bool:
+        """Whether this machine cannot run a route, so that its messages wait. For an older configuration call `planner`
+        first."""
+        current = config_hash in ("", self._config.hash)
+        return route in (self._config.stopped_routes if current else self._stopped.get(config_hash, {}))
+
+    async def _rebuild(self, config_hash: str) -> tuple[Config, RoutePlanners]:
+        """Builds an older configuration from its stored text; without planners when that is no longer possible. Raises
+        OSError for a temporary lack of resources."""
+        unavailable = replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
+        stored = await self._store.definition(config_hash)
+        if stored is None:
+            return unavailable
+        try:
+            older = await asyncio.to_thread(restore_config, stored, self._config.data_folder / "tables" / config_hash)
+            loaded = load(self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder)
+            # With today's plugins the hash may differ, but the messages refer to the old one.
+            config = replace(loaded, hash=config_hash)
+            return config, await self.build(config, BusServices(config, self._registry, self._clock))
+        except (EsbError, msgspec.DecodeError) as error:
+            log.error("configuration %s cannot be loaded any more: %s", config_hash[:12], error)
+            return unavailable

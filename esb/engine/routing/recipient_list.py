@@ -1,0 +1,346 @@
+"""Makes the deliveries of a routed message: resolves the items of `to`, and encodes body and values for each
+recipient."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.engine.routing.compiled_route import (
+    CompiledChoice,
+    CompiledRecipients,
+    CompiledRoute,
+    CompiledTarget,
+    RecipientItem,
+)
+from esb.engine.routing.masked_text import with_message
+from esb.engine.routing.probe_mark import NOT_SENT, is_marked, mark_delivery, probe_target
+from esb.engine.routing.step_runner import (
+    PLUGIN_ERRORS,
+    DecisionLog,
+    PlanContext,
+    PlanEnded,
+    RecipientFailure,
+    StepRunner,
+)
+from esb.engine.routing.stored_variables import encode_variables
+from esb.engine.staged.topic_publisher import CompiledTopic, build_event
+from esb.engine.store.records import NewBody, NewDelivery, NewMessage, slip_key
+from esb.errors import Invalid, MessageError, NotReady, describe
+from esb.expressions.key_template import FilledKey
+from esb.features.shadow.shadow_comparison import with_pair
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, without_variables
+from esb.message.element_text import element_text
+from esb.message.ids import derived_uid
+from esb.message.masking import Mask, searchable_text
+from esb.message.message import PROBE_HEADER, Copy, Headers, Message, MessageScope
+
+HandOver = Callable[[str, Message, PlanContext], None]
+
+
+class RecipientList:
+    """The recipients of one route. `stand_in` returns a target that gets a test message's delivery in place of another
+    target."""
+
+    def __init__(
+        self,
+        route: CompiledRoute,
+        steps: StepRunner,
+        scope: Callable[[Message], MessageScope],
+        stand_in: Callable[[str], CompiledTarget | None],
+        hidden: Mask,
+    ) -> None:
+        self._route = route
+        self._spec = route.spec
+        self._steps = steps
+        self._scope = scope
+        self._stand_in = stand_in
+        self._mask = hidden
+
+    def add(self, items: Sequence[RecipientItem], message: Message, context: PlanContext, hand_over: HandOver) -> None:
+        """Adds the deliveries for each item of a `to` to the context; `hand_over` passes the message to another route.
+        A failure for one recipient does not affect the others."""
+        for item in items:
+            if isinstance(item, CompiledChoice):
+                self._add_chosen(item, message, context, hand_over)
+            elif item.direct is None or context.failed_recipients:
+                self._add_group((item,), message, context, hand_over)
+            else:
+                try:
+                    self._add_one(item.direct, message, context)
+                except PLUGIN_ERRORS as error:
+                    self._note_failure((item,), message, error, context)
+
+    def _add_chosen(self, choice: CompiledChoice, message: Message, context: PlanContext, hand_over: HandOver) -> None:
+        before, chosen = len(context.deliveries), self._choose(choice, message, context)
+        for some in (chosen,) if choice.slip else [(to,) for to in chosen]:
+            self._add_group(some, message, context, hand_over)
+        if choice.slip:
+            self._set_slip_order(context, before, message.uid)
+
+    def _add_group(
+        self, recipients: Sequence[CompiledRecipients], message: Message, context: PlanContext, hand_over: HandOver
+    ) -> None:
+        """Adds the deliveries for all of these recipients, or for none after a failure. Later messages for a failed
+        recipient are held back too, so that each delivery gets the same number when the message is planned again.
+        Raises Invalid when the sender gets the error."""
+        if context.failed_recipients and _holds_back(recipients, context):
+            return
+        before = len(context.deliveries), len(context.handed_over), len(context.copies)
+        try:
+            for to in recipients:
+                self._add_recipient(to, message, context, hand_over)
+        except PLUGIN_ERRORS as error:
+            self._note_failure(recipients, message, error, context)
+            for made, count in zip((context.deliveries, context.handed_over, context.copies), before, strict=True):
+                del made[count:]  # type: ignore[attr-defined]
+
+    def _note_failure(
+        self, recipients: Sequence[CompiledRecipients], message: Message, error: BaseException, context: PlanContext
+    ) -> None:
+        """Records why these recipients get nothing. Raises Invalid when the sender gets the error."""
+        if isinstance(error, PlanEnded):
+            end = error
+        elif not isinstance(error, Invalid):
+            end = self._steps.plugin_fault(message, error)
+        elif context.can_reject:
+            raise error
+        else:
+            end = PlanEnded("quarantined", str(error), error.errors)
+        context.failed_recipients.update(
+            dict.fromkeys([to.name for to in recipients], RecipientFailure(end, context.decisions.step))
+        )
+
+    def _add_recipient(
+        self, to: CompiledRecipients, message: Message, context: PlanContext, hand_over: HandOver
+    ) -> None:
+        for after in self._steps.run(to.steps, [message], context) if to.steps else (message,):
+            if to.route is not None:
+                hand_over(to.route, after, context)
+            elif to.topic is not None:
+                self._add_event(to.topic, after, context)
+            elif to.target is not None:
+                self.add_delivery(to.target, after, context, to.response)
+
+    def _add_event(self, topic: CompiledTopic, message: Message, context: PlanContext) -> None:
+        """Adds an event for the same commit. A test message publishes none, since no subscriber would recognise it."""
+        if is_marked(context.headers):
+            context.decisions.notes = (*context.decisions.notes, f"no event of topic {topic.name}: {NOT_SENT}")
+            return
+        body, media = self.encode_body(message, context)
+        data = message.raw if body is None else body.data
+        assert data is not None
+        source = {"route": self._spec.name}
+        if topic.partition_by is not None:
+            source["key"] = self._steps.fill_option(
+                f"topic {topic.name}: partition_by", topic.partition_by, self._scope(message)
+            )
+        context.counters[f"topic:{topic.name}"] = number = context.counters.get(f"topic:{topic.name}", 0) + 1
+        new = NewBody(data=data, size=len(data), media=media)
+        context.handed_over.append(build_event(topic, message, new, number, source, self._route.config_hash))
+
+    def _set_slip_order(self, context: PlanContext, first: int, uid: str) -> None:
+        """Gives the deliveries from index `first` on one order key: they are the stops of one routing slip."""
+        context.counters["slip:"] = number = context.counters.get("slip:", 0) + 1
+        key = slip_key(uid, number)
+        context.deliveries[first:] = [
+            replace(stop, order_key=key, former_order_key=None) for stop in context.deliveries[first:]
+        ]
+
+    def _choose(self, choice: CompiledChoice, message: Message, context: PlanContext) -> Sequence[CompiledRecipients]:
+        """The allowed recipients that the message names. Only a slip may name one several times. Any other name is bad
+        data."""
+        context.decisions.step = "to"
+        scope = self._scope(message)
+        try:
+            names = requested_names(choice.names.fill(scope), choice.names.text, choice.allowed)
+            names = names if choice.slip else list(dict.fromkeys(names))
+        except MessageError as error:
+            raise self._steps.bad_data_error(error, None) from error
+        if context.listener is not None:
+            context.listener.on_choice(choice, scope, names)
+        return [choice.allowed[name] for name in names]
+
+    def add_delivery(
+        self, target: CompiledTarget, message: Message, context: PlanContext, response: str | None = None
+    ) -> None:
+        """Adds the deliveries for one target, whose responses go to the route `response`. Raises PlanEnded or
+        Invalid."""
+        for after in self._steps.run(target.steps, [message], context):
+            self._add_one(target, after, context, response)
+
+    def _add_one(
+        self, target: CompiledTarget, message: Message, context: PlanContext, response: str | None = None
+    ) -> None:
+        """Adds the delivery of a message that has passed the steps of its target. Raises PlanEnded or Invalid."""
+        headers = context.headers
+        is_probe = PROBE_HEADER in headers
+        receiver = probe_target(target, headers, self._stand_in) if is_probe else target
+        body, media = self.encode_body(message, context)
+        has_values = receiver.placeholders or receiver.order_by is not None
+        if has_values and target.name in self._steps.watch.points:
+            self._steps.note_absences(target.name, message, context)
+        values, order_key = self._placeholder_values(receiver, message) if has_values else ({}, None)
+        if response is not None and receiver.name == target.name:
+            values = {**values, **self._response_marks(response, message)}
+        name, counters = receiver.name, context.counters
+        counters[name] = number = counters[name] + 1 if name in counters else 1
+        is_limited = self._spec.expires is not None or target.expires is not None
+        delivery = NewDelivery(
+            target=name,
+            nr=number,
+            body=body,
+            due=message.accepted_at if message.due is None else message.due,
+            order_key=None if order_key is None else order_key.text,
+            former_order_key=None if order_key is None else order_key.former,
+            values=values,
+            headers=None if message.headers is headers else message.headers,
+            media=media,
+            head=message.head,
+            expires=self._expiry(target, message) if is_limited else message.expires,
+        )
+        if is_probe:
+            delivery = mark_delivery(delivery, target.name, headers)
+        elif target.shadow_targets is not None:
+            for shadow in target.shadow_targets(values):
+                pair = derived_uid(message.uid, "compare", name, f"{context.first_step}.{number}")
+                delivery = replace(delivery, values=with_pair(values, pair, name))
+                context.copies.append(replace(message, aside=Copy(shadow, pair=pair, beside=name)))
+        if context.listener is not None:
+            context.listener.on_delivery(message, delivery)
+        context.deliveries.append(delivery)
+
+    def _response_marks(self, route: str, message: Message) -> dict[str, str]:
+        try:
+            variables = {VARIABLES_KEY: encode_variables(message.local)} if message.local else {}
+        except MessageError as error:
+            raise self._steps.bad_data_error(error, None) from error
+        return {RESPONSE_ROUTE_KEY: route, **variables}
+
+    def _expiry(self, target: CompiledTarget, message: Message) -> float:
+        """The earliest of the times at which the message, its route and the target let a delivery expire."""
+        times = [message.accepted_at + life_s for life_s in (self._spec.expires, target.expires) if life_s is not None]
+        return min(times if message.expires is None else [message.expires, *times])
+
+    def make_copies(self, context: PlanContext) -> Sequence[NewMessage]:
+        """The copies that steps send aside. Each is a message of its own, so that its failure does not affect this one.
+        A copy that cannot be made is recorded as a note."""
+        made = []
+        for number, copy in enumerate(context.copies, 1):
+            assert isinstance(copy.aside, Copy)
+            if copy.aside.pair and not context.deliveries:
+                continue  # the message got no delivery, so there is nothing to compare with
+            target = self._route.taps.get(copy.aside.target)
+            if target is None and copy.aside.target:
+                context.decisions.notes = (
+                    *context.decisions.notes,
+                    f"no copy for {copy.aside.target}: this configuration has no such target",
+                )
+                continue
+            try:
+                made.append(self._make_copy(copy, target, f"{context.first_step}.{number}", copy.aside))
+            except NotReady:
+                raise
+            except (PlanEnded, *PLUGIN_ERRORS) as error:
+                context.decisions.notes = (
+                    *context.decisions.notes,
+                    f"no copy for {copy.aside.target}: {describe(error)}",
+                )
+        return made
+
+    def _make_copy(self, copy: Message, target: CompiledTarget | None, number: str, marks: Copy) -> NewMessage:
+        copy = self._mask_copy(copy) if marks.masked else copy
+        data = copy.body if type(copy.body) is bytes else self._write_body(copy)
+        name = "" if target is None else target.name
+        copy = copy.with_(uid=derived_uid(copy.uid, "tap", name, number), raw=data, changed=False, aside=None)
+        context = PlanContext(DecisionLog(), data, copy.headers)
+        if target is not None:
+            self.add_delivery(target, copy, context)
+        if marks.pair:
+            beside = [
+                replace(item, values=with_pair(item.values, marks.pair, marks.beside)) for item in context.deliveries
+            ]
+            context.deliveries[:] = beside
+        return NewMessage(
+            uid=copy.uid,
+            made="tap",
+            route=self._spec.name,
+            accepted_at=copy.accepted_at,
+            body=NewBody(data=data, size=len(data), media=copy.media_type),
+            headers=copy.headers,
+            source=without_variables(copy.source),
+            caller=copy.caller,
+            config_hash=self._route.config_hash,
+            deliveries=context.deliveries,
+        )
+
+    def _mask_copy(self, copy: Message) -> Message:
+        """The copy without hidden values. A tree is always written again, even if nothing in it is hidden: the original
+        bytes may contain more than the tree."""
+        mask = with_message(self._mask, copy)
+        headers, source = Headers(mask.tree(dict(copy.headers))), mask.source(copy.source)
+        copy = copy.with_(headers=headers, source=source, local=mask.tree(copy.local))
+        if type(copy.body) is not bytes:
+            return copy.with_(body=mask.tree(copy.body), changed=True)
+        return copy.with_(body=mask.body(searchable_text(copy.body)).encode())
+
+    def _placeholder_values(
+        self, target: CompiledTarget, message: Message
+    ) -> tuple[Mapping[str, str], FilledKey | None]:
+        scope = self._scope(message)
+        try:
+            values = {item.key: item.fill(scope) for item in target.placeholders}
+            key = None if target.order_by is None else target.order_by.fill(scope, required=False)
+            return values, None if target.has_default_order and not (key and key.text) else key
+        except MessageError as error:
+            raise self._steps.bad_data_error(error, None) from error
+
+    def encode_body(self, message: Message, context: PlanContext) -> tuple[NewBody | None, str]:
+        """The body for a target, with its media type. None means the message's own bytes. Each body is encoded once."""
+        content, media, encoded = message.body, message.media_type, context.encoded_bodies
+        if encoded and (known := encoded.get(id(content))) is not None and known[0] is content:
+            return known[1], known[2]
+        data = content if type(content) is bytes else self._write_body(message)
+        is_shared = data is message.raw or data == context.original
+        body = None if is_shared else NewBody(data=data, size=len(data), media=media)
+        if encoded:
+            for _, earlier, _ in encoded.values():
+                if earlier == body:
+                    body = earlier  # the store writes one object once
+        encoded[id(content)] = (content, body, media)
+        return body, media
+
+    def _write_body(self, message: Message) -> bytes:
+        try:
+            return message.written()
+        except MessageError as error:
+            raise self._steps.bad_data_error(error, None) from error
+
+
+def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext) -> bool:
+    """Whether one of the recipients has failed before. Then all of them fail with it."""
+    names, failed = [to.name for to in recipients], context.failed_recipients
+    earlier = next((failed[name] for name in names if name in failed), None)
+    if earlier is not None:
+        context.failed_recipients = {**dict.fromkeys(names, earlier), **failed}
+    return earlier is not None
+
+
+def requested_names(value: Any, text: str, allowed: Collection[str]) -> Sequence[str]:
+    """The names that a message chooses, from a list or a text with commas. Raises Invalid for a name that is not
+    allowed, and when there is none: such a message would go nowhere without notice."""
+    if isinstance(value, list):
+        value = [element_text(item) for item in value]
+    names = value.split(",") if isinstance(value, str) else value
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+        raise Invalid(f"{text} contains no targets: it is {value!r:.40}", code="M361", place="to")
+    names = list(filter(None, map(str.strip, names)))
+    if not names:
+        raise Invalid(f"{text} contains no target", code="M361", place="to")
+    for name in names:
+        if name not in allowed:
+            fault = f'{text} names "{name:.40}", which is not allowed here; allowed are {", ".join(allowed)}'
+            raise Invalid(fault, code="M360", place="to")
+    return names

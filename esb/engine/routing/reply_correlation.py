@@ -1,0 +1,233 @@
+"""Replies to senders that wait for the outcome of their message: builds the replies and passes them to the waiting
+requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.model import ReplySpec
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage, Progress
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
+from esb.plugin.interfaces import Receipt, Reply
+from esb.plugin.remote_steps import Answer, requested_route
+
+_json = msgspec.json.Encoder().encode
+_encode_reply = msgspec.msgpack.Encoder().encode
+_decode_reply = msgspec.msgpack.Decoder(Reply).decode
+
+
+def encode_reply(reply: Reply) -> bytes:
+    """Encodes a reply for the idempotency store."""
+    return _encode_reply(reply)
+
+
+def decode_reply(answer: bytes) -> Reply:
+    """Decodes a stored reply."""
+    return _decode_reply(answer)
+
+
+def delivered_reply(spec: ReplySpec, uid: str, receipt: Receipt | None) -> Reply:
+    """The reply after a successful delivery: the target's own one for `from`, else the configured status."""
+    if spec.kind == "from" and receipt is not None and receipt.reply is not None:
+        return receipt.reply
+    return Reply(status=spec.status, body=_json({"id": uid, "state": "delivered"}))
+
+
+def failed_reply(uid: str, state: str, reason: str) -> Reply:
+    """The reply when the message will not be delivered: 502 with the id, never another 5xx, after which senders would
+    repeat the message."""
+    problem = {"type": "urn:esb:D460", "title": "not delivered", "status": 502, "code": "D460"}
+    body = _json({**problem, "id": uid, "state": state, "detail": reason[:200]})
+    return Reply(status=502, body=body, media_type="application/problem+json")
+
+
+def failed_reply_for(uid: str, why: str) -> Reply:
+    """`failed_reply` for a text `STATE: reason`."""
+    state, _, reason = why.partition(": ")
+    return failed_reply(uid, state, reason)
+
+
+def final_reply(uid: str, state: str, reason: str) -> Reply:
+    """The reply for a message that has ended: 200 for success, else 502 with the id."""
+    if state in ("done", "dropped", "split", "gathered"):
+        return Reply(status=200, body=_json({"id": uid, "state": state}))
+    return failed_reply(uid, state, reason)
+
+
+def limit_deliveries(spec: ReplySpec, accepted_at: float, deliveries: Sequence[NewDelivery]) -> Sequence[NewDelivery]:
+    """The deliveries of a message. The one that the sender waits for expires with the reply's timeout, unless the route
+    delivers late ones all the same."""
+    if spec.kind != "from" or spec.late == "deliver":
+        return deliveries
+    ends = accepted_at + spec.timeout
+    return [replace(item, expires=ends) if _is_awaited(spec, item) else item for item in deliveries]
+
+
+def _is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:
+    """Whether the reply is the response of this delivery, or is made of it by a route."""
+    route = delivery.values.get(RESPONSE_ROUTE_KEY)
+    return delivery.target == spec.target or (route is not None and route == requested_route(spec.target or ""))
+
+
+def limit_made_messages(spec: ReplySpec, accepted_at: float, made: Sequence[NewMessage]) -> Sequence[NewMessage]:
+    """Applies `limit_deliveries` to the messages that were made of a message."""
+    if spec.kind != "from" or spec.late == "deliver":
+        return made
+    return [
+        replace(
+            new,
+            deliveries=limit_deliveries(spec, accepted_at, new.deliveries),
+            made_messages=limit_made_messages(spec, accepted_at, new.made_messages),
+        )
+        if new.made != "tap"
+        else new
+        for new in made
+    ]
+
+
+def immediate_reply(
+    spec: ReplySpec, uid: str, planned: NewMessage | Progress, made: Sequence[NewMessage]
+) -> Reply | None:
+    """The reply that is known as soon as a message is planned; None while the reply may still come, also from a message
+    `made` of it."""
+    family = list(_family(made))
+    if spec.kind == "from" and planned.state in ("open", "done"):
+        stuck = next((new for new in family if new.state in HELD_STATES), None)
+        sent = {item.target for new in family for item in new.deliveries}
+        if any(new.stage for new in family) or spec.target in sent:
+            return None
+        if stuck is not None and requested_route(spec.target or "") in (None, stuck.route):
+            return failed_reply(uid, stuck.state, stuck.reason)
+        if requested_route(spec.target or "") is not None:
+            return None
+    answers = spec.kind == "from" and any(item.target == spec.target for item in planned.deliveries)
+    if answers or (planned.state == "open" and planned.deliveries):
+        return None
+    return final_reply(uid, planned.state, planned.reason)
+
+
+def _family(made: Sequence[NewMessage]) -> Iterator[NewMessage]:
+    for new in made:
+        if new.made not in ("tap", "call"):
+            yield new
+            yield from _family(new.made_messages)
+
+
+def open_reply(uid: str) -> Reply:
+    """The reply when the time is over and the outcome is not known: 202 with the URL of the message's state."""
+    return Reply(status=202, body=_json({"id": uid, "state": "open"}), headers={"location": f"/messages/{uid}"})
+
+
+def accepted_reply(uid: str) -> Reply:
+    """The reply when the message is stored and its route has made no reply: 202 with the URL of its state."""
+    return Reply(status=202, body=_json({"id": uid, "state": "accepted"}), headers={"location": f"/messages/{uid}"})
+
+
+class PendingReplies:
+    """The waiting requests of senders, by message id. Several may wait for one message when a sender repeats it."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._waiting: dict[str, list[asyncio.Future[Reply]]] = {}
+
+    @contextmanager
+    def expect(self, uid: str) -> Iterator[asyncio.Future[Reply]]:
+        """A future that `resolve` completes. It is removed at the end of the block."""
+        future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(uid, []).append(future)
+        try:
+            yield future
+        finally:
+            self._waiting[uid].remove(future)
+            if not self._waiting[uid]:
+                del self._waiting[uid]
+
+    async def wait(self, future: asyncio.Future[Reply], uid: str, seconds: float) -> Reply:
+        """Waits for the reply. Returns 202 when the time is over first."""
+        clock: asyncio.Future[Any] = asyncio.ensure_future(self._clock.sleep(seconds))
+        answer: asyncio.Future[Any] = future
+        try:
+            await asyncio.wait({answer, clock}, return_when=asyncio.FIRST_COMPLETED)
+            return future.result() if future.done() else open_reply(uid)
+        finally:
+            clock.cancel()
+
+    @staticmethod
+    def duplicate_reply(uid: str, state: str) -> Reply:
+        """The reply to a repeated message whose first copy is stored. One that waits for an operator counts as
+        accepted."""
+        if state == "unmatched":
+            return Reply(status=202, body=_json({"id": uid, "state": state}), headers={"location": f"/messages/{uid}"})
+        return final_reply(uid, state, "")
+
+    def resolve(self, uid: str, reply: Reply) -> None:
+        """Passes the reply to every request that waits for this message."""
+        for future in self._waiting.get(uid, ()):
+            if not future.done():
+                future.set_result(reply)
+
+    def on_outcome(
+        self, routes: Mapping[str, ReplySpec], row: SettledDelivery, reply: Reply | None, state: str
+    ) -> None:
+        """Handles a committed delivery outcome. The waiting sender gets its reply when the target that it waits for has
+        the message, when all targets have it, or when a delivery is dead. `state` is the message's."""
+        spec = reply_spec_for(routes, row)
+        if spec is None:
+            return
+        if reply is not None and (spec.target is not None or reply.status == 502 or state == "done"):
+            self.resolve(row.uid, reply)
+        elif state != "open":
+            self.resolve(row.uid, final_reply(row.uid, state, ""))
+
+
+class Senders:
+    """The replies that the senders of each route wait for. The store uses it when a reply comes from a message that was
+    made of theirs."""
+
+    def __init__(self, routes: Mapping[str, ReplySpec]) -> None:
+        self._routes = dict(routes)  # a copy, since the store reads it from its own thread
+
+    def has_waiting(self) -> bool:
+        """Whether senders of any route wait for a reply."""
+        return any(spec.kind == "from" for spec in self._routes.values())
+
+    def reply_spec(self, route: str) -> ReplySpec | None:
+        """The reply that a route's sender waits for; None unless it comes from a target or a route."""
+        spec = self._routes.get(route)
+        return None if spec is None or spec.kind != "from" else spec
+
+    def encode_reply(self, uid: str, answer: Answer) -> bytes:
+        """Encodes an answer as the reply to a sender."""
+        if not answer.status:
+            return encode_reply(failed_reply_for(uid, answer.reason))
+        return encode_reply(
+            Reply(status=answer.status, body=answer.body, headers=answer.headers, media_type=answer.media_type)
+        )
+
+
+class SettledDelivery(Protocol):
+    """A delivery with a committed outcome."""
+
+    uid: str
+    made: MessageOrigin
+    route: str
+    target: str
+
+
+def reply_spec_for(routes: Mapping[str, ReplySpec], row: SettledDelivery) -> ReplySpec | None:
+    """The reply that a delivery may decide; None when no sender waits for it. A delivery of a message that was made of
+    another one also counts for the sender of the original."""
+    if row.made in AWAITED_ORIGINS:
+        found = next((spec for spec in routes.values() if spec.kind == "from" and spec.target == row.target), None)
+        if found is not None:
+            return found
+    spec = routes.get(row.route)
+    return spec if spec is not None and spec.kind != "stored" and spec.target in (None, row.target) else None

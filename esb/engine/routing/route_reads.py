@@ -1,0 +1,99 @@
+"""The points of a route at which expressions read the body, each with all uses of that body."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, CompiledTarget, RecipientItem
+from esb.expressions import Program, TemplateProgram
+from esb.expressions.absent_fields import BodyUse
+from esb.expressions.body_reads import Read, ReadCollector
+from esb.expressions.key_template import KeyTemplate
+
+PointKey = int | str
+"""The id of a step or of its `if`, the name of a target, or `CASES`."""
+CASES: Final = "the cases"
+_MAX_CASES: Final = 500
+"""The later rows of a routing table read the same fields."""
+_NEW_BODIES: Final = ("read", "tree", "mapped", "parts", "unwrapped")
+
+
+class Point(NamedTuple):
+    """The reads at one point. `name` is for the log."""
+
+    name: str
+    reads: tuple[Read, ...]
+    body: BodyUse
+
+
+Bodies = tuple[BodyUse, ...]
+"""The bodies that a message may have at a point: several behind a step with an `if`."""
+
+
+class RouteReads:
+    """The `points` of one route."""
+
+    def __init__(self, route: CompiledRoute) -> None:
+        self.points: dict[PointKey, Point] = {}
+        self._route = route
+        leading, rest = route.steps[: route.prefix_length], route.steps[route.prefix_length :]
+        bodies = self._follow(leading, (BodyUse(),))
+        self._add(id(rest[0]) if rest else CASES, "keys", _reads_of([route.once, *route.keys.values()]), bodies)
+        bodies = self._follow(rest, bodies)
+        self._add(CASES, "cases", _reads_of(islice(route.router.programs, _MAX_CASES)), bodies)
+        self._send(route.always, bodies)
+        for case in route.cases[:_MAX_CASES]:
+            self._send(case.to, self._follow(case.steps, bodies))
+
+    def _add(self, key: PointKey, name: str, reads: tuple[Read, ...], bodies: Bodies) -> None:
+        for body in bodies:
+            body.add(reads)
+        known = self.points.get(key)
+        reads = reads if known is None else tuple(dict.fromkeys((*known.reads, *reads)))
+        self.points[key] = Point(name, reads, bodies[-1] if known is None else known.body)
+
+    def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
+        """The bodies after these steps."""
+        for step in steps:
+            if step.condition is not None:
+                self._add(id(step.condition), step.name, _reads_of([step.condition]), bodies)
+            self._add(id(step), step.name, step.reads, bodies)
+            for target in step.request_targets.values():
+                self._deliver(target, bodies)
+            after = [body for inner in step.inner for body in self._follow(inner, bodies)]
+            is_new = not step.inner and (step.effect.body in _NEW_BODIES or step.kind == "fold")
+            made = BodyUse(_reads_of(self._part_keys) if step.kind == "split" else ())
+            unchanged = bodies if step.condition is not None or not (is_new or after) else ()
+            bodies = tuple(dict.fromkeys((*unchanged, *after, *([made] if is_new else ()))))
+        return bodies
+
+    @property
+    def _part_keys(self) -> list[KeyTemplate | None]:
+        return [self._route.part_once, *self._route.part_keys.values()]
+
+    def _send(self, recipients: Iterable[RecipientItem], bodies: Bodies) -> None:
+        for to in recipients:
+            if isinstance(to, CompiledChoice):
+                self._add(id(to), "to", _reads_of([to.names]), bodies)
+                self._send(to.allowed.values(), bodies)
+                continue
+            after = self._follow(to.steps, bodies)
+            if to.target is not None:
+                self._deliver(to.target, after)
+            elif to.topic is not None:
+                self._add(id(to), to.name, _reads_of([to.topic.partition_by]), after)
+
+    def _deliver(self, target: CompiledTarget, bodies: Bodies) -> None:
+        reads = _reads_of([target.order_by, *(item.program for item in target.placeholders)])
+        self._add(target.name, f"target {target.name}", reads, self._follow(target.steps, bodies))
+
+
+def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
+    collector = ReadCollector()
+    for text in (text for text in texts if text is not None):
+        for program in (text,) if isinstance(text, Program) else text.segments:
+            if not isinstance(program, str):
+                collector.use(program.tree)
+    return collector.reads

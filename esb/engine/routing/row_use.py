@@ -1,0 +1,70 @@
+"""Counts the rows of tables that messages use, and notes the rows that a dry run misses."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Place
+from esb.config.tables.lookup import Key, Lookup
+from esb.engine.routing.previews import IS_PREVIEW
+
+MAX_MISSED = 20
+
+
+class MissedRow(Struct, frozen=True):
+    """A row that a message lacks: the section of its table, and the values that were looked for, by column. For
+    the cases of a route they are the variables of expressions."""
+
+    section: Place
+    values: Mapping[str, Any]
+
+
+DRY_RUN: ContextVar[list[MissedRow] | None] = ContextVar("missed_rows", default=None)
+
+
+@contextmanager
+def noting_missed_rows() -> Iterator[list[MissedRow]]:
+    """Collects the rows that planning in this block misses. Rows that it finds are not counted."""
+    missed: list[MissedRow] = []
+    token = DRY_RUN.set(missed)
+    try:
+        yield missed
+    finally:
+        DRY_RUN.reset(token)
+
+
+class RowCounter:
+    """The uses of one table's rows since they were last taken."""
+
+    def __init__(self) -> None:
+        self._counts: dict[Any, int] = defaultdict(int)
+
+    def count(self, key: Any) -> None:
+        if DRY_RUN.get() is None and not IS_PREVIEW.get():
+            self._counts[key] += 1
+
+    def take(self) -> dict[Any, int]:
+        counts, self._counts = self._counts, defaultdict(int)
+        return counts.copy()  # a thread may still count in it
+
+
+def note_missed(section: Place, values: Mapping[str, Any]) -> None:
+    if (missed := DRY_RUN.get()) is not None:
+        missed.append(MissedRow(section, values))
+        del missed[:-MAX_MISSED]
+
+
+def observe_lookup(lookup: Lookup, counter: RowCounter) -> Lookup:
+    """The lookup that reports its hits and misses."""
+
+    def on_miss(key: Key) -> None:
+        note_missed(("lookup", lookup.name), dict(zip(lookup.key, key, strict=True)))
+
+    return replace(lookup, on_hit=counter.count, on_miss=on_miss)

@@ -1,0 +1,485 @@
+"""Runs the steps of a route over a message, checks their results, and turns their failures into message states."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
+from esb.config.model import OutcomeSpec
+from esb.engine.routing.absence_watch import AbsenceWatch
+from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
+from esb.engine.routing.content_router import RoutingDecision
+from esb.engine.routing.decimal_marks import NO_MARKS
+from esb.engine.routing.log_extras import about_message
+from esb.engine.routing.masked_text import masked_error, with_message
+from esb.engine.routing.route_reads import PointKey
+from esb.engine.routing.unnumbered import refuse_hidden_places
+from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
+from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
+from esb.expressions.key_template import KeyTemplate, former_text
+from esb.message.masking import Mask
+from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
+from esb.message.tree import copy_tree
+from esb.plugin.interfaces import Dropped, Parked, Version
+from esb.plugin.numbering import Numbering
+from esb.plugin.remote_steps import Answer, RemoteStep
+from esb.plugin.watchdog import name_if_slow
+
+T = TypeVar("T")
+PLUGIN_ERRORS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
+log = logging.getLogger("esb.routing")
+
+OUTCOME_STATES: Mapping[str, MessageState] = {
+    "quarantine": "quarantined",
+    "park": "unmatched",
+    "dead": "dead",
+    "drop": "dropped",
+}
+
+
+_SEVERITY_OUTCOMES: Mapping[str, OutcomeSpec] = {
+    "note": OutcomeSpec("note"),
+    "warn": OutcomeSpec("note"),
+    "quarantine": OutcomeSpec("quarantine"),
+    "reject": OutcomeSpec("reply"),
+}
+"""The outcome of a finding by the severity that its contract declares. The outcomes below are ordered by severity."""
+_OUTCOME_ORDER = ("note", "quarantine", "dead", "reply")
+_ONLY_MESSAGES = frozenset({Message}).issuperset
+
+
+def worst_outcome(error: MessageError, bad: OutcomeSpec) -> OutcomeSpec:
+    """The most severe outcome of an error's findings. `bad` holds for findings without a severity of their own."""
+    outcomes = [_SEVERITY_OUTCOMES.get(found.severity, bad) for found in error.errors]
+    return max(outcomes, key=lambda outcome: _OUTCOME_ORDER.index(outcome.kind))
+
+
+class PlanEnded(Exception):
+    """Ends the planning of a message in this state, for this reason."""
+
+    def __init__(self, state: MessageState, reason: str, errors: Sequence[Problem] = ()) -> None:
+        super().__init__(reason)
+        self.state = state
+        self.reason = reason
+        self.errors = tuple(errors)
+
+
+class InnerStepEnded(Exception):
+    """The message ended in an inner step. The outer step must not handle the error: the message ends wholly."""
+
+    def __init__(self, error: PlanEnded | Invalid) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+class DecisionLog(Struct, omit_defaults=True):
+    """The decisions of planning, as they are stored with a message."""
+
+    cases: tuple[str, ...] = ()
+    """The names of the true cases."""
+    missing: Mapping[str, str] = {}
+    """The cases that were false because of a missing field, with that field."""
+    notes: tuple[str, ...] = ()
+    """Findings that did not end the message."""
+    errors: tuple[Problem, ...] = ()
+    step: str = ""
+    """The step where planning ended."""
+    part: tuple[int, int | None, bool, int | None] | None = None
+    """The position of a part in its split message: index, count, last, line."""
+    carry: bytes = b""
+    """The values that a part carries from its split message."""
+    raw_json: bool = False
+    """The part is stored as JSON, and `format` is the format that the split message was read as."""
+    format: str = ""
+    leaves: bytes = b""
+    """A bit for each part of a condition, set when it was true, the lowest first."""
+    after: str = ""
+    """The step that made an aggregated message."""
+    marks: tuple[str, str] = NO_MARKS
+    """The decimal marks of the file that a body in JSON was made of."""
+
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class DecisionEncoder:
+    """Encodes the decision logs of one route. Frequent ones are encoded once and cached."""
+
+    def __init__(self) -> None:
+        self._usual: dict[RoutingDecision | None, bytes] = {None: _encode(DecisionLog())}
+
+    def encode(self, context: PlanContext, state: MessageState) -> bytes:
+        """The encoded decisions of a message that ended planning in this state."""
+        decisions, routed = context.decisions, context.routed
+        if state == "open" and not (decisions.notes or decisions.part or decisions.after or decisions.errors):
+            known = self._usual.get(routed)
+            if known is not None:
+                return known
+            if routed is not None and routed.usual:
+                return self._usual.setdefault(
+                    routed, _encode(DecisionLog(cases=decisions.cases, leaves=decisions.leaves))
+                )
+        if state in ("open", "done"):
+            decisions.step = ""
+        return _encode(decisions)
+
+
+class PlanListener:
+    """Receives the events of planning one message. The default ignores them; `esb explain` writes them down."""
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        """A step ran. `after` is its result or error; None: the step was skipped because its `if` was false."""
+
+    def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
+        """The message broke only contract rules that an operator has waived for it."""
+
+    def on_stopped(self, step: CompiledStep, message: Message) -> None:
+        """Planning stopped in front of a staged step, which runs after the commit."""
+
+    def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        """The cases were evaluated; `taken` are the indexes of the true ones."""
+
+    def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
+        """A case could not be evaluated, which ended the message."""
+
+    def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
+        """The message chose these of its allowed targets."""
+
+    def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
+        """A delivery was planned."""
+
+
+class RecipientFailure(Struct, frozen=True):
+    """The reason why one of several recipients gets nothing, and the step that failed."""
+
+    ending: PlanEnded
+    step: str
+
+
+class PlanContext(Struct):
+    """The state of planning one message."""
+
+    decisions: DecisionLog
+    original: bytes
+    """The body as stored."""
+    headers: Mapping[str, str]
+    """The headers as stored."""
+    listener: PlanListener | None = None
+    first_step: int = 0
+    """The step where planning began; later than 0 for a message that continues after a staged step."""
+    can_reject: bool = False
+    """The sender waits and gets an error; otherwise a rejected message is quarantined."""
+    deliveries: list[NewDelivery] = []
+    handed_over: list[NewMessage] = []
+    """Messages made for other routes and topics."""
+    copies: list[Message] = []
+    """Messages that steps send aside."""
+    reply: Answer | None = None
+    """The reply of the first step that gives one."""
+    encoded_bodies: dict[int, tuple[Any, NewBody | None, str]] = {}
+    """A cache, by the id of the body."""
+    counters: dict[str, int] = {}
+    """The number of deliveries so far, by recipient."""
+    routed: RoutingDecision | None = None
+    failed_recipients: dict[str, RecipientFailure] = {}
+    """Recipients that get nothing, by name."""
+    keys: BusinessKeys = {}
+    """The business keys, as far as they are known."""
+    failed_message: Message | None = None
+    """The message as the step or the case got it that has failed last."""
+    version: Version | None = None
+    """The version that the first check of several versions has found."""
+    other_key: str | None = None
+    """The idempotency key in the other format of the configuration, if it differs there."""
+
+    def note_version(self, version: Version) -> None:
+        self.version = self.version or version
+
+
+class StepCall(Generic[T]):
+    """Calls a function in place of a step, so that the step's `if` and error handling apply. `result` is its result."""
+
+    def __init__(self, call: Callable[[Message], T]) -> None:
+        self._call = call
+        self.result: T | None = None
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        self.result = self._call(message)
+        return (message,)
+
+
+class AnsweredStep:
+    """A RemoteStep with its replies. It is pure like any other step."""
+
+    def __init__(self, step: RemoteStep, answers: Mapping[str, Answer]) -> None:
+        self._step = step
+        self._answers = answers
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        return self._step.answered(message, self._answers)
+
+    def explain_result(self, message: Message) -> str:
+        """For `esb explain`: which targets replied, and why the others did not."""
+        texts = (f"{name} {'answered' if item.found else item.missing}" for name, item in self._answers.items())
+        return ", ".join(texts)
+
+
+class StepRunner:
+    """Runs steps. `default_outcome` decides about bad data where a step has no `bad`; `scope` creates the variables;
+    `mask` hides the route's hidden fields; `watch` reports the names that no message has."""
+
+    def __init__(
+        self,
+        default_outcome: OutcomeSpec,
+        scope: Callable[[Message], MessageScope],
+        numberings: Mapping[str, Numbering],
+        mask: Mask,
+        watch: AbsenceWatch,
+    ) -> None:
+        self.watch = watch
+        self._mask = mask
+        self._numberings = numberings
+        self._default_outcome = default_outcome
+        self._scope = scope
+        self._logged_faults: set[tuple[str, type[BaseException]]] = set()
+
+    def run(
+        self, steps: Sequence[CompiledStep], messages: Sequence[Message], context: PlanContext
+    ) -> Sequence[Message]:
+        for step in steps:
+            if len(messages) == 1:
+                messages = self._run_step(step, messages[0], context)
+            else:
+                messages = [after for message in messages for after in self._run_step(step, message, context)]
+        return messages
+
+    def _run_step(self, step: CompiledStep, message: Message, context: PlanContext) -> Sequence[Message]:
+        """Runs one step over one message. For bad data the step's `bad`, else the route's, decides whether PlanEnded or
+        Invalid is raised."""
+        context.decisions.step = step.name
+        try:
+            if step.condition is not None and not self._is_condition_true(step, message, context):
+                if context.listener is not None:
+                    context.listener.on_step(step, message, None)
+                return (message,)
+            if id(step) in self.watch.points:
+                self.note_absences(id(step), message, context)
+            given = _copy_for_plugin(message) if step.foreign else message
+            if step.inner:
+                result = step.step.around(given, partial(self._run_inner, step, context))
+            elif step.members.apply_with_notes is not None:
+                result, notes = step.members.apply_with_notes(given)
+                if notes:
+                    _add_notes(step, notes, context.decisions)
+            elif step.members.apply_with_version is not None:
+                result = step.members.apply_with_version(given, context.note_version)
+            else:
+                result = name_if_slow(step.title, step.step.apply, given) if step.foreign else step.step.apply(given)
+            if message.media_type in self._numberings and type(message.body) is bytes:
+                refuse_hidden_places(step, message, result, self._numberings)
+        except InnerStepEnded as decided:
+            raise decided.error from decided
+        except NotReady:
+            raise
+        except Dropped as drop:
+            self._notify_error(context, step, message, drop)
+            raise PlanEnded("dropped", drop.reason) from None
+        except Parked as park:
+            self._notify_error(context, step, message, park)
+            raise PlanEnded("unmatched", f"step {step.name}: {park.reason}") from park
+        except StepTimeout as error:
+            self._notify_error(context, step, message, error)
+            raise PlanEnded("quarantined", f"step {step.name}: {error}", error.errors) from error
+        except MessageError as error:
+            waived, remaining = apply_waivers(error, waivers_of(message.source))
+            context.decisions.notes = (*context.decisions.notes, *map(str, waived))
+            if remaining is None:
+                if context.listener is not None:
+                    context.listener.on_waived(step, waived)
+                return (error.after,)  # type: ignore[attr-defined]  # set by contracts
+            self._notify_error(context, step, message, remaining)
+            return self._handle_bad_data(step, message, remaining, context)
+        except PLUGIN_ERRORS as error:
+            self._notify_error(context, step, message, error)
+            raise self._step_fault(step, message, error) from error
+        if type(result) is tuple and len(result) == 1 and context.listener is None and not step.foreign:
+            after = result[0]
+            if type(after) is Message and (type(after.body) is not bytes or after.tree is not None):
+                return result  # the usual result, to which none of the following applies
+        if type(result) in (list, tuple) and len(result) > 1:
+            result = _separate_copies(result, context)
+        if context.listener is not None:
+            context.listener.on_step(step, message, result)
+        checked = self._check_result(step, message, result)
+        if step.foreign and any(after.body is given.body and not after.changed for after in result):
+            self._check_body_unchanged(step, message, given)
+        return [_with_lower_case_headers(after, message) for after in checked] if step.foreign else checked
+
+    def _run_inner(self, step: CompiledStep, context: PlanContext, number: int, message: Message) -> Sequence[Message]:
+        """Runs one inner list of a step."""
+        try:
+            return self.run(step.inner[number], [message], context)
+        except (PlanEnded, Invalid) as error:
+            raise InnerStepEnded(error) from error
+        finally:
+            context.decisions.step = step.name
+
+    def _check_body_unchanged(self, step: CompiledStep, message: Message, given: Message) -> None:
+        """Raises an error when a plugin changed the body in place: the message would be sent with its old bytes."""
+        if given.body != message.body:
+            raise self._step_fault(
+                step, message, TypeError("it changed the body in place; give message.with_body(...)")
+            )
+
+    def note_absences(self, key: PointKey, message: Message, context: PlanContext) -> None:
+        """Shows the message to the watch at one of its points."""
+        if notes := self.watch.notes_at(key, message):
+            context.decisions.notes = tuple(dict.fromkeys((*context.decisions.notes, *notes)))
+
+    def _is_condition_true(self, step: CompiledStep, message: Message, context: PlanContext) -> bool:
+        assert step.condition is not None
+        if id(step.condition) in self.watch.points:
+            self.note_absences(id(step.condition), message, context)
+        value = step.condition.truth(self._scope(message))
+        if not isinstance(value, bool):
+            raise Invalid(f"the if of step {step.name} is {value!r:.40}, not true or false", code="M253")
+        return value
+
+    def _notify_error(self, context: PlanContext, step: CompiledStep, message: Message, error: BaseException) -> None:
+        context.failed_message = message
+        if context.listener is not None:
+            context.listener.on_step(step, message, error)
+
+    def mask_for(self, *messages: Message) -> Mask:
+        """The mask for the texts about these messages. They are searched only where fields are hidden."""
+        return with_message(self._mask, *messages) if self._mask.has_fields else self._mask
+
+    def _handle_bad_data(
+        self, step: CompiledStep, message: Message, error: MessageError, context: PlanContext
+    ) -> Sequence[Message]:
+        outcome = worst_outcome(error, step.bad or self._default_outcome)
+        if outcome.kind == "note" and not _protects(step):  # the values are still readable
+            mask = self.mask_for(message)
+            first = mask.values(str(error))
+            more = [f"{step.name}: {found.place}: {mask.values(found.message)}" for found in error.errors[1:]]
+            context.decisions.notes = (*context.decisions.notes, f"{step.name}: {first}", *more)
+            if context.listener is None and any(found.severity == "warn" for found in error.errors):
+                log.warning(
+                    "route %s, message %s: %s",
+                    message.route,
+                    message.uid,
+                    "; ".join((first, *more)),
+                    extra=about_message(message, "contract.warning", error.code),
+                )
+            return (getattr(error, "after", None) or message,)
+        raise self.bad_data_error(error, outcome) from error
+
+    def fill_option(self, option: str, text: KeyTemplate, scope: MessageScope) -> str:
+        """The key that a configuration option gives. An error names the option."""
+        try:
+            return text.fill(scope, required=False).text
+        except MessageError as error:
+            named = MessageError(f"{option}: {error}", code=error.code, place=error.place)
+            raise self.bad_data_error(named, None) from error
+
+    def bad_data_error(self, error: MessageError, outcome: OutcomeSpec | None) -> PlanEnded | Invalid:
+        """The error for bad data: Invalid for a rejection, which the sender gets, or PlanEnded with state and
+        reason."""
+        outcome = outcome or self._default_outcome
+        if outcome.kind == "reply":
+            return Invalid(outcome.reason or str(error), code=error.code, errors=error.errors, status=outcome.status)
+        state = OUTCOME_STATES.get(outcome.kind, "quarantined")
+        return PlanEnded(state, f"{outcome.reason}: {error}" if outcome.reason else str(error), error.errors)
+
+    def _step_fault(self, step: CompiledStep, message: Message, error: BaseException) -> PlanEnded:
+        """The end of a message after a fault in a plugin's step. The traceback is logged once for each step and class
+        of error."""
+        known = (step.name, type(error))
+        log.error(
+            "step %s: error in its code",
+            step.name,
+            exc_info=None if known in self._logged_faults else masked_error(error, self.mask_for(message)),
+            extra=about_message(message, "plugin.fault", "M290"),
+        )
+        self._logged_faults.add(known)
+        text = f"step {step.name}: error in its code: {type(error).__name__}: {describe(error)}"
+        return PlanEnded("quarantined", text, (Problem("M290", text, "fix the plugin, then release", place=step.name),))
+
+    def plugin_fault(self, message: Message, error: BaseException) -> PlanEnded:
+        """The end of a message after a fault in a plugin outside a step, in a codec or a function of an expression.
+        Raises NotReady again: that message has not ended."""
+        if isinstance(error, NotReady):
+            raise error
+        if isinstance(error, StepTimeout):
+            return PlanEnded("quarantined", str(error), error.errors)
+        text = f"planning failed with an error in the code of a plugin: {type(error).__name__}: {describe(error)}"
+        log.error(
+            "planning failed with an error in the code of a plugin",
+            exc_info=masked_error(error, self.mask_for(message)),
+            extra=about_message(message, "plugin.fault", "M290"),
+        )
+        return PlanEnded("quarantined", text, (Problem("M290", text, "fix the plugin, then release"),))
+
+    def _check_result(self, step: CompiledStep, before: Message, result: Any) -> Sequence[Message]:
+        """Checks that a step returned a sequence of Messages. When a step encoded the body, the tree before it is kept
+        for cases and templates."""
+        if type(result) not in (list, tuple) or not _ONLY_MESSAGES(map(type, result)):
+            raise self._step_fault(
+                step, before, TypeError(f"it returned {type(result).__name__}, not a sequence of Messages")
+            )
+        if not result:
+            raise PlanEnded("dropped", f"step {step.name} returned no message")
+        if type(before.body) is bytes or before.tree is not None or not any(map(_is_untyped_bytes, result)):
+            return result  # type: ignore[no-any-return]
+        return [after.with_(tree=before.body) if _is_untyped_bytes(after) else after for after in result]
+
+
+def _protects(step: CompiledStep) -> bool:
+    """Whether the step, or one within it, replaces the values of fields."""
+    return bool(step.effect.protects) or any(_protects(item) for steps in step.inner for item in steps)
+
+
+def _add_notes(step: CompiledStep, notes: Sequence[str], decisions: DecisionLog) -> None:
+    """Adds each note once: the step of a loop may give it for every item."""
+    decisions.notes = tuple(dict.fromkeys((*decisions.notes, *(f"{step.name}: {note}" for note in notes))))
+
+
+def _copy_for_plugin(message: Message) -> Message:
+    """The message with copies of its trees, which a step may change in place."""
+    local = copy_tree(message.local) if message.local else {}
+    return message.with_(body=copy_tree(message.body), local=local, source=with_caseless_headers(message.source))
+
+
+def _with_lower_case_headers(after: Message, before: Message) -> Message:
+    """The result of a plugin's step, which may have made its headers itself."""
+    if after.headers is before.headers:
+        return after
+    return after.with_(headers=Headers({name.lower(): value for name, value in after.headers.items()}))
+
+
+def _is_untyped_bytes(message: Message) -> bool:
+    """Whether the body is bytes without the tree that it was written from."""
+    return type(message.body) is bytes and message.tree is None
+
+
+def _separate_copies(result: Sequence[Any], context: PlanContext) -> Sequence[Any]:
+    """The messages of a step's result that continue. Copies for other targets and a reply are moved to the context."""
+    continuing = []
+    for item in result:
+        aside = item.aside if type(item) is Message else None
+        if aside is None:
+            continuing.append(item)
+        elif not isinstance(aside, ReplyMark):
+            context.copies.append(item)
+        elif context.reply is None:
+            to, former = None if aside.to is None else str(aside.to), former_text(aside.to)
+            context.reply = Answer(
+                status=aside.status, body=item.written(), media_type=item.media_type, to=to, former_to=former
+            )
+    return continuing

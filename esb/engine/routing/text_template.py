@@ -1,0 +1,220 @@
+"""Templates of whole texts: `{CEL}` placeholders as in any template, and the blocks `{each LIST}` and `{if CEL}`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+from esb.config.map_fields import item_variables
+from esb.engine.routing.map_scopes import item_scopes, program_in
+from esb.errors import ExpressionError, MessageError, OptionError
+from esb.expressions import Environment, ExpressionProblems, Program
+from esb.expressions.body_reads import BODY, ReadCollector, Variables
+from esb.expressions.escaping import placeholder_text
+from esb.expressions.lexer import tokenize
+from esb.expressions.selectors import EVERY
+from esb.message.message import Message
+from esb.plugin.context import TextFormat, ValueWriter
+
+MAX_TEMPLATE_CHARACTERS: Final = 1_000_000
+MAX_TEXT_CHARACTERS: Final = 64_000_000
+MAX_DEPTH: Final = 20
+
+_BRACE: Final = re.compile(r"\{\{|\}\}|[{}]")
+_TAG: Final = re.compile(r"(each|if)\s|(else|end)(?=\})")
+_REST_OF_LINE: Final = re.compile(r"[ \t]*(?:\r\n|\n|\r|\Z)")
+_LINE_START: Final = re.compile(r"(?<![^\r\n])[ \t]*\Z")
+
+
+class Token(Struct, frozen=True):
+    """A literal text, the expression of a placeholder, or a tag with its expression. `offset` is where it begins."""
+
+    kind: Literal["text", "value", "each", "if", "else", "end"]
+    text: str
+    offset: int
+
+
+class Placeholder(Struct, frozen=True):
+    program: Program
+    write: ValueWriter
+
+
+class Block(Struct, frozen=True):
+    """`each` or `if`. `otherwise` is for an empty list, or a false condition. `users` are the programs within."""
+
+    kind: str
+    program: Program
+    nodes: Sequence[Node]
+    otherwise: Sequence[Node]
+    separator: str
+    users: Sequence[Program]
+
+
+Node = str | Placeholder | Block
+
+
+class TextTemplate:
+    """A compiled template. `environments` are those outside and inside of an `each`. Raises OptionError."""
+
+    def __init__(
+        self,
+        text: str,
+        format: TextFormat,
+        environments: tuple[Environment, Environment],
+        scope: Callable[[Message], Mapping[str, Any]],
+    ) -> None:
+        if len(text) > MAX_TEMPLATE_CHARACTERS:
+            raise OptionError("", f"a template of over {MAX_TEMPLATE_CHARACTERS} characters", code="E822")
+        self.programs: list[Program] = []
+        self._format = format
+        self._environments = environments
+        self._scope = scope
+        self._tokens = _tokens(text)
+        self._nodes, end = self._compile(0, has_item=False)
+        if end is not None:
+            raise _fault(end, f"{{{end.kind}}} without {{each ...}} or {{if ...}}", "leave it out")
+
+    def fill(self, message: Message) -> str:
+        """The text for a message. Raises MessageError."""
+        return _fill(self._nodes, self._scope(message))
+
+    def add_reads(self, collector: ReadCollector) -> None:
+        """Gives the collector the fields of the body that the template reads."""
+        _add_reads(self._nodes, collector, BODY)
+
+    def _compile(self, depth: int, *, has_item: bool) -> tuple[list[Node], Token | None]:
+        """The nodes up to the next `else` or `end`, and that tag."""
+        nodes: list[Node] = []
+        for token in self._tokens:
+            if token.kind in ("else", "end"):
+                return nodes, token
+            if token.kind == "text":
+                nodes.append(self._format.literal(token.text))
+            elif token.kind == "value":
+                try:
+                    nodes.append(Placeholder(self._program(token, has_item), self._format.writer()))
+                except ValueError as error:
+                    raise _fault(token, f"{{{token.text:.60}}} cannot be escaped here", str(error)) from None
+            else:
+                nodes.append(self._compile_block(token, depth + 1, has_item))
+        return nodes, None
+
+    def _compile_block(self, tag: Token, depth: int, has_item: bool) -> Block:
+        if depth > MAX_DEPTH:
+            raise _fault(tag, f"more than {MAX_DEPTH} blocks within each other", "")
+        program, place = self._program(tag, has_item), self._format.place
+        first, otherwise = len(self.programs), list[Node]()
+        nodes, end = self._compile(depth, has_item=has_item or tag.kind == "each")
+        users, places = self.programs[first:], {place, self._format.place}
+        if end is not None and end.kind == "else":
+            otherwise, end = self._compile(depth, has_item=has_item)
+        if end is None or end.kind != "end":
+            raise _fault(tag, f"{{{tag.kind} ...}} without its {{end}}", "write {end} behind its last line")
+        if places | {self._format.place} != {place}:
+            raise _fault(tag, "the block ends within a tag or quotes, or begins there", "close them in the block")
+        program = program.with_all_matches(EVERY) if tag.kind == "each" else program
+        return Block(tag.kind, program, nodes, otherwise, self._format.separator, users)
+
+    def _program(self, token: Token, has_item: bool) -> Program:
+        named = item_variables(is_grouped=False) if has_item else {}
+        try:
+            self.programs.append(self._environments[has_item].compile(token.text, named))
+        except ExpressionProblems as problems:
+            raise _located(problems, token.offset) from None
+        return self.programs[-1]
+
+
+def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Variables) -> None:
+    for node in (node for node in nodes if not isinstance(node, str)):
+        inner = variables
+        if isinstance(node, Block) and node.kind == "each":
+            outer = variables.get("item", BODY["body"])
+            inner = {**variables, "item": collector.items(node.program.tree, variables), "outer": outer}
+        else:
+            collector.use(node.program.tree, variables)
+        if isinstance(node, Block):
+            _add_reads(node.nodes, collector, inner)
+            _add_reads(node.otherwise, collector, variables)
+
+
+def _tokens(text: str) -> Iterator[Token]:
+    """Yields the tokens. A tag that stands alone in its line takes the line with it."""
+    place = 0
+    while (brace := _BRACE.search(text, place)) is not None:
+        start, literal_end = brace.end(), brace.start()
+        if len(brace[0]) == 2:
+            yield Token("text", text[place : start - 1], place)
+            place = start
+            continue
+        if brace[0] == "}":
+            raise OptionError("", "a } without its {", "write }} for a brace", code="E226", offset=literal_end)
+        tag = _TAG.match(text, start)
+        begin = start if tag is None else tag.end()
+        end = _closing_brace(text, begin)
+        after = end + 1
+        if tag is not None and (rest := _REST_OF_LINE.match(text, after)):
+            indent = _LINE_START.search(text, place, literal_end)
+            literal_end, after = (literal_end, after) if indent is None else (indent.start(), rest.end())
+        yield Token("text", text[place:literal_end], place)
+        kind: Any = "value" if tag is None else tag[1] or tag[2]
+        yield Token(kind, text[begin:end], begin)
+        place = after
+    yield Token("text", text[place:], place)
+
+
+def _closing_brace(text: str, begin: int) -> int:
+    try:
+        end = tokenize(text, begin, placeholder=True)[-1].start
+    except ExpressionProblems as problems:
+        raise _located(problems, 0) from None
+    if end >= len(text):
+        raise OptionError("", "a { without its }", "write {{ for a brace", code="E226", offset=begin - 1)
+    return end
+
+
+def _fault(token: Token, message: str, hint: str) -> OptionError:
+    return OptionError("", message, hint, code="E822", offset=token.offset)
+
+
+def _located(problems: ExpressionProblems, offset: int) -> OptionError:
+    finding = problems.findings[0]
+    hint = finding.hint or ("write {{ for a brace" if finding.code == "E220" else "")
+    return OptionError("", finding.message, hint, code=finding.code, offset=offset + finding.offset)
+
+
+def _fill(nodes: Sequence[Node], scope: Mapping[str, Any]) -> str:
+    return _joined((node if isinstance(node, str) else _fill_node(node, scope) for node in nodes), "")
+
+
+def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
+    program = node.program
+    if isinstance(node, Placeholder):
+        value = program_in(program, scope).evaluate(scope)
+        try:
+            return node.write(value, lambda: placeholder_text(value, None, program.text))
+        except ValueError as error:
+            text = f"{{{program.text:.60}}} {error}"
+            raise ExpressionError(text, code="M262", text=program.text, place=program.text[:80]) from None
+    if node.kind == "each":
+        items = item_scopes(program, scope, node.users)
+        texts = (_fill(node.nodes, item) for item in items)
+        if not items:
+            return _fill(node.otherwise, scope)
+        return _joined(filter(str.strip, texts) if node.separator else texts, node.separator)
+    is_true = program_in(program, scope).truth(scope)
+    if not isinstance(is_true, bool):
+        raise program.not_bool(is_true)
+    return _fill(node.nodes if is_true else node.otherwise, scope)
+
+
+def _joined(texts: Iterator[str], separator: str) -> str:
+    parts, size = [], 0
+    for text in texts:
+        parts.append(text)
+        size += len(text)
+        if size > MAX_TEXT_CHARACTERS:
+            raise MessageError(f"the template makes over {MAX_TEXT_CHARACTERS} characters; split first", code="M215")
+    return separator.join(parts)

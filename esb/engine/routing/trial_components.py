@@ -1,0 +1,43 @@
+"""Opens the components of a configuration on trial."""
+
+from __future__ import annotations
+
+from datetime import date
+
+from esb.clock import SystemClock
+from esb.config.contracts.review import check_contracts
+from esb.config.key_files import check_key_files
+from esb.config.lint.component_files import check_component_files
+from esb.config.lint.remotes import find_unchecked_adapters, find_unlisted_hosts
+from esb.config.lint.trial_open import try_open_steps
+from esb.config.lint.unencrypted_fields import UnencryptedFields
+from esb.config.model import Config
+from esb.config.sections.expressions import build_environment
+from esb.engine.routing.component_services import BusServices
+from esb.errors import ConfigError, Problem
+from esb.plugin.registry import Registry
+
+
+async def open_components(config: Config, registry: Registry, today: date | None = None) -> list[Problem]:
+    """Opens contracts, stylesheets and maps to find the problems that only show then. Nothing is started. With `today`
+    it also reviews contracts and key files, whose problems never stop a bus."""
+    async with BusServices(config, registry, SystemClock()) as services:
+        services.environment = build_environment(config, registry)
+        problems = await try_open_steps(config, services.open)
+        services.open_auths()
+        problems += check_component_files(config, services.context)
+        problems += find_unlisted_hosts(config, registry, services.context)
+        if today is not None:
+            problems += UnencryptedFields(config, services.contract, services.context).check()
+            problems += check_contracts(services.contracts, lambda name: services.codec(name, {}), today)
+            problems += check_key_files(config)
+            problems += find_unchecked_adapters(config)
+        return list(dict.fromkeys(problems))
+
+
+async def require_listed_hosts(config: Config, registry: Registry) -> None:
+    """Raises ConfigError for the hosts of a configuration that its `[bus] egress` does not allow."""
+    async with BusServices(config, registry, SystemClock()) as services:
+        services.open_auths()
+        if problems := find_unlisted_hosts(config, registry, services.context):
+            raise ConfigError(problems)

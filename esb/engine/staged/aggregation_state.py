@@ -1,0 +1,458 @@
+"""Applies messages and expired times to aggregation groups. The decisions of one batch are computed here in memory; the
+store writes them in one transaction."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, with_marks
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
+from esb.engine.routing.stored_variables import source_with_variables, stored_variables
+from esb.engine.staged.resume import (
+    UNJOINED,
+    continue_after,
+    decisions_of,
+    end_at_stage,
+    find_step,
+    message_at_stage,
+    read_body,
+    step_index,
+    stored_message,
+)
+from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
+from esb.engine.store.outbox.rows import pack
+from esb.engine.store.records import MessageState, NewBody, NewMessage, OpenMessage, Progress
+from esb.errors import MessageError
+from esb.expressions.key_template import former_text
+from esb.message.ids import derived_uid
+from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
+from esb.plugin.interfaces import Codec, Fold, Folded
+
+LAST_PLACE = 2**63 - 1
+"""A place after all others."""
+_PROBE_MARK = " of probe "
+_FATE_STATES: Mapping[str, MessageState] = {"dropped": "dropped", "parked": "unmatched"}
+
+
+class GroupOrigin(Struct, frozen=True, array_like=True):
+    """The values that an aggregated message takes from the last message of its group. `last` is the row of that
+    message. `incomplete`: the group waits for the missing parts of a split message that ended early. `marks`: the
+    decimal marks of all its messages."""
+
+    uid: str
+    last: int
+    headers: dict[str, str] = {}
+    source: dict[str, Any] = {}
+    caller: str = ""
+    incomplete: bool = False
+    marks: Marks = NO_MARKS
+
+
+_decode_origin = msgspec.msgpack.Decoder(GroupOrigin).decode
+encode_decisions = msgspec.msgpack.Encoder().encode
+
+
+class Arrival(NamedTuple):
+    """A stored message in front of an aggregating step, with the name of its group. `former` is the name that
+    format 1 gave the group, if that differs."""
+
+    row: OpenMessage
+    planner: Planner
+    stop: int
+    message: Message
+    name: GroupKey
+    former: GroupKey | None = None
+
+
+class FinishedGroup(Struct, frozen=True, kw_only=True):
+    """A complete group, of which one message is made. `new_items` are not on disk yet. `details` are added to the
+    variables `gathered` of the new message."""
+
+    group: AggregationGroup
+    planner: Planner
+    stop: int
+    why: str
+    new_items: Sequence[GroupItem] = ()
+    details: Mapping[str, Any] = {}
+
+
+def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | Progress:
+    """The group of a message, or the progress of a message that skips the step or ends in front of it."""
+    stop = step_index(row.stage)
+    step: Fold = planner.route.steps[stop].step
+    data = read_body(row)
+    message = stored_message(row, data)
+    try:
+        message = message_at_stage(planner, row, data, json)
+        key = planner.call_step(stop, message, step.key, decisions_of(row))
+        if key is None:
+            return continue_after(planner, row, message, stop)
+        if step.of_parts and row.parent is None:
+            raise MessageError("this message is not a part of a split message", code="M342")
+    except (PlanEnded, MessageError) as error:
+        return end_at_stage(planner, row, message, error)
+    keys = [row.parent] if step.of_parts and row.parent is not None else [str(key), former_text(key)]
+    names = [group_name(planner, stop, group_key(text, row.headers)) for text in keys if text is not None]
+    return Arrival(row, planner, stop, message, *names)
+
+
+def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
+    """The message as another configuration plans it up to the same step and group. Unchanged when that configuration
+    does not lead it there."""
+    try:
+        stop = find_step(planner, arrival.name.step)
+    except MessageError:
+        return arrival
+    row = arrival.row
+    replanned = find_arrival(planner, replace(row, stage=planner.route.stage_of(stop)), json)
+    same = isinstance(replanned, Arrival) and replanned.name == arrival.name
+    return replanned._replace(row=row) if same else arrival  # type: ignore[union-attr]
+
+
+def group_key(key: str, headers: Mapping[str, str]) -> str:
+    """The key of a group. Test messages get groups of their own."""
+    return f"{key}{_PROBE_MARK}{headers[PROBE_HEADER]}" if PROBE_HEADER in headers else key
+
+
+def is_incomplete(group: AggregationGroup) -> bool:
+    """Whether the group was kept because its split message ended early, and no part has come since then."""
+    return _decode_origin(group.about).incomplete
+
+
+def split_uid(name: GroupKey) -> str:
+    """The id of the split message whose parts are the group."""
+    return name.key.partition(_PROBE_MARK)[0]
+
+
+def group_name(planner: Planner, stop: int, key: str) -> GroupKey:
+    """The name of a group of this step. A group of parts has version 0, since it continues under any configuration
+    until the split message ends."""
+    route = planner.route
+    step: Fold = route.steps[stop].step
+    return GroupKey(route.spec.name, route.step_name(stop), key, 0 if step.of_parts else step.version)
+
+
+class AggregationBatch:
+    """The changes of one transaction. Messages and expired groups are added; `changes` returns the rows to commit.
+
+    `standing` are the groups on disk. `lasts` returns whether the running configuration continues the state of a step;
+    otherwise its groups end at once. `current` returns the planners that a route's messages are planned with now.
+    """
+
+    def __init__(
+        self,
+        json: Codec,
+        now: float,
+        groups: Mapping[GroupKey, AggregationGroup],
+        lasts: Callable[[GroupKey], bool],
+        current: Callable[[str], Sequence[Planner]] = lambda route: (),
+        listener: PlanListener | None = None,
+    ) -> None:
+        self.finished: list[FinishedGroup] = []
+        self.progress: list[Progress] = []
+        self._json = json
+        self._now = now
+        self._groups = dict(groups)
+        self._is_continued = lasts
+        self._current_planners = current
+        self._listener = listener
+        self._changed: dict[tuple[GroupKey, int], AggregationGroup] = {}
+        self._items: dict[tuple[GroupKey, int], list[GroupItem]] = defaultdict(list)
+        self._made_messages: list[tuple[int, NewMessage]] = []
+        self._emptied_groups: list[AggregationGroup] = []
+        self._released_items: list[GroupItem] = []
+
+    def _with_group_config(self, arrival: Arrival) -> Arrival:
+        """During a canary two configurations plan messages side by side. All messages of one group are planned by the
+        one that began it."""
+        group = self._groups.get(arrival.name)
+        if group is None or group.config_hash == arrival.planner.route.config_hash:
+            return arrival
+        beside = (
+            item for item in self._current_planners(arrival.row.route) if item.route.config_hash == group.config_hash
+        )
+        other = next(beside, None)
+        return arrival if other is None else replan_arrival(arrival, other, self._json)
+
+    def add(self, received: Arrival, *, last: bool = False) -> None:
+        """Adds the next message. `last`: no other part of its group will come."""
+        arrival = self._with_group_config(received)
+        row, planner, stop, message, name, _ = arrival
+        step: Fold = planner.route.steps[stop].step
+        before = self._groups.get(name)
+        state = None if before is None else _decode_state(before)
+
+        def answer(given: Message) -> tuple[Folded, bytes | None, bytes | None, Mapping[str, Any]]:
+            folded = step.fold(state, given, self._now)
+            is_stored = self._json.encode(given.annotated(folded.item)) if folded.fate == "taken" else None
+            source = given.source if folded.fate in ("waits", "passes") else source_with_variables(given)
+            return folded, _encode_state(folded), is_stored, source
+
+        try:
+            answered = planner.call_step(stop, message, answer, decisions_of(row))
+        except (PlanEnded, MessageError) as error:
+            self.progress.append(end_at_stage(received.planner, row, message, error))
+            return
+        if answered is None:
+            self.progress.append(continue_after(received.planner, row, received.message, received.stop, self._listener))
+            return
+        folded, packed, value, source = answered
+        known = None if before is None else _decode_origin(before.about)
+        origin = GroupOrigin(
+            derived_uid("gathered", *name[:3], row.uid) if known is None else known.uid,
+            row.row, dict(message.headers), dict(source), message.caller,
+            marks=join_marks(None if known is None else known.marks, message),
+        )  # fmt: skip
+        # A message that is not aggregated continues by the configuration that accepted it.
+        self.progress.append(self._progress_of(received, folded, origin.uid))
+        group = AggregationGroup(name=name, number=row.row) if before is None else before
+        is_stored = folded.fate in ("taken", "waits")
+        if is_stored:
+            item = GroupItem(number=group.number, step=name.step, place=folded.place, message=row.row, value=value)
+            self._items[(name, group.number)].append(item)
+        group = replace(
+            group,
+            held=group.held + is_stored,
+            since=self._now if is_stored and group.since is None else group.since,
+            config_hash=planner.route.config_hash,
+            about=pack(origin),
+        )
+        self._apply(group, planner, stop, folded, packed, {})
+        if last and folded.state is not None:
+            self._update_group(replace(self._groups[name], due=self._now))
+
+    def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> Progress:
+        """The progress of the message itself."""
+        row = arrival.row
+        match folded.fate:
+            case "taken":
+                return Progress(message=row, state="gathered", reason=f"gathered into {uid}")
+            case "waits":
+                return Progress(message=row, stays_open=True, reason=folded.reason)
+            case "passes":
+                return continue_after(arrival.planner, row, arrival.message, arrival.stop, self._listener)
+            case _:
+                return Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
+
+    def _apply(
+        self,
+        group: AggregationGroup,
+        planner: Planner,
+        stop: int,
+        folded: Folded,
+        packed: bytes | None,
+        details: Mapping[str, Any],
+    ) -> None:
+        """Applies the step's decision to the group."""
+        if folded.ends:
+            fresh = self._items.pop((group.name, group.number), [])
+            finished = FinishedGroup(
+                group=group, planner=planner, stop=stop, why=folded.ends, new_items=fresh, details=details
+            )
+            self.finished.append(finished)
+            group = replace(group, held=0, since=None)
+        due = folded.due if packed is None or self._is_continued(group.name) else self._now
+        self._update_group(replace(group, state=packed, due=due))
+
+    def _update_group(self, group: AggregationGroup) -> None:
+        self._changed[(group.name, group.number)] = group
+        if group.state is None:
+            self._groups.pop(group.name, None)
+        else:
+            self._groups[group.name] = group
+
+    def close_group(
+        self, group: AggregationGroup, planner: Planner, stop: int, details: Mapping[str, Any] = {}
+    ) -> int | None:
+        """Handles a group whose time or last part has come. Returns the place up to which waiting messages are
+        released."""
+        step: Fold = planner.route.steps[stop].step
+        folded = step.on_timeout(_decode_state(group), self._now)
+        if folded.due is not None and folded.due <= self._now and not folded.ends and folded.frees is None:
+            folded = replace(folded, due=self._now + 1.0)  # the step would be called again without end
+        self._apply(group, planner, stop, folded, _encode_state(folded), details)
+        return folded.frees
+
+    def end_group(self, name: GroupKey, planner: Planner, stop: int) -> None:
+        """Ends a group as if its time had come, unless it is empty."""
+        if name in self._groups and self._groups[name].held:
+            self.close_group(self._groups[name], planner, stop)
+
+    def end_unchanged(self, group: AggregationGroup, planner: Planner, stop: int) -> None:
+        """Ends a group that no configuration continues, with the items that it has."""
+        self._apply(group, planner, stop, Folded(ends="finished early"), None, {})
+
+    def postpone_group(self, group: AggregationGroup, seconds: float) -> None:
+        """Moves the due time of a group that cannot be ended now."""
+        self._update_group(replace(group, due=self._now + seconds))
+
+    def keep_incomplete(self, group: AggregationGroup, recheck_s: float) -> None:
+        """Keeps the parts of a split message that ended early, until the message is corrected or discarded."""
+        origin = replace(_decode_origin(group.about), incomplete=True)
+        self._update_group(replace(group, about=pack(origin), due=self._now + recheck_s))
+
+    def drop_group(self, group: AggregationGroup) -> None:
+        """Deletes a group and its items."""
+        self._emptied_groups.append(group)
+        self._update_group(replace(group, state=None))
+
+    def park_group(self, group: AggregationGroup, items: Sequence[GroupItem]) -> None:
+        """Ends a group whose route can no longer be built. Its items become one message that needs attention."""
+        self._emptied_groups.append(group)
+        self._update_group(replace(group, state=None))
+        values = [item.value for item in items if item.value is not None]
+        if values:
+            origin, data = _decode_origin(group.about), b"[" + b",".join(values) + b"]"
+            new = NewMessage(
+                uid=origin.uid, made="gathered", route=group.name.route, accepted_at=self._now,
+                body=NewBody(data=data, size=len(data), media=self._json.media_type), headers=origin.headers,
+                source=origin.source, caller=origin.caller, state="unmatched", config_hash=group.config_hash,
+                reason=f"no-table: route {group.name.route} of configuration {group.config_hash[:12]} cannot be "
+                       "loaded any more",
+                trace=encode_decisions(DecisionLog(after=group.name.step, marks=origin.marks)),
+            )  # fmt: skip
+            self._made_messages.append((origin.last, new))
+
+    def release_message(self, group: AggregationGroup, item: GroupItem, progress: Progress) -> None:
+        """Releases a waiting message."""
+        self._released_items.append(item)
+        self.progress.append(progress)
+        now = self._changed.get((group.name, group.number), group)
+        remaining = now.held - 1
+        if remaining >= 0 and now.state is not None:
+            self._update_group(replace(now, held=remaining, since=now.since if remaining else None))
+
+    def make_message(self, finished: FinishedGroup, stored_items: Sequence[GroupItem]) -> None:
+        """Makes the message of a complete group from its stored and its new items."""
+        self._emptied_groups.append(finished.group)
+        values = [
+            item.value
+            for item in sorted([*stored_items, *finished.new_items], key=_item_order)
+            if item.value is not None
+        ]
+        if values or finished.details:
+            origin = _decode_origin(finished.group.about)
+            self._made_messages.append((origin.last, self._build_message(finished, origin, values)))
+
+    def set_aside(self, finished: FinishedGroup, items: NewBody, error: MessageError) -> None:
+        """Ends a complete group as a quarantined message, whose body is the JSON array of its items."""
+        self._emptied_groups.append(finished.group)
+        origin = _decode_origin(finished.group.about)
+        self._made_messages.append((origin.last, self._build_unjoined(finished, origin, items, error)))
+
+    def _build_unjoined(
+        self, finished: FinishedGroup, origin: GroupOrigin, items: NewBody, error: Exception
+    ) -> NewMessage:
+        message = self._empty_message(replace(finished, details={**finished.details, UNJOINED: True}), origin)
+        decisions = DecisionLog(after=finished.planner.route.step_name(finished.stop), marks=origin.marks)
+        body = replace(items, media=message.media_type)
+        return finished.planner.end_with_error(message.with_(raw=items.data or b""), body, "gathered", decisions, error)
+
+    def _empty_message(self, finished: FinishedGroup, origin: GroupOrigin) -> Message:
+        details = {
+            "key": finished.group.name.key,
+            "count": finished.group.held,
+            "why": finished.why,
+            "failed": [],
+            **finished.details,
+        }
+        return Message(
+            uid=origin.uid,
+            route=finished.group.name.route,
+            accepted_at=self._now,
+            body=None,
+            raw=b"null",
+            headers=Headers(origin.headers),
+            source={**origin.source, "gathered": details},
+            format="json",
+            codec=self._json,
+            media_type=self._json.media_type,
+            hops=hops_of(origin.headers),
+            caller=origin.caller,
+            local=stored_variables(origin.source, "gathered"),
+        )
+
+    def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, values: Sequence[bytes]) -> NewMessage:
+        planner, stop = finished.planner, finished.stop
+        step: Fold = planner.route.steps[stop].step
+        message = with_marks(self._empty_message(finished, origin), origin.marks)
+        decisions = DecisionLog(after=planner.route.step_name(stop), marks=origin.marks)
+        try:
+            tree = step.body([self._json.decode(value).tree for value in values])
+            data = self._json.encode(tree)
+        except MemoryError:
+            raise
+        except Exception as error:
+            data = b"[" + b",".join(values) + b"]"
+            return self._build_unjoined(finished, origin, NewBody(data=data, size=len(data)), error)
+        body = NewBody(data=data, size=len(data), media=message.media_type)
+        message = message.with_(body=tree, raw=data, origin=Decoded(tree))
+        return planner.plan_after(message, body, "gathered", stop, decisions, self._listener)
+
+    def changes(self) -> AggregationCommit:
+        """All changes, to be written in one transaction."""
+        items = [item for items in self._items.values() for item in items]
+        return AggregationCommit(
+            progress=self.progress,
+            made=self._made_messages,
+            groups=list(self._changed.values()),
+            emptied=self._emptied_groups,
+            items=items,
+            removed_items=self._released_items,
+        )
+
+
+def aggregate_alone(
+    planner: Planner, rows: Sequence[OpenMessage], json: Codec, listener: PlanListener | None = None
+) -> tuple[Sequence[Progress], Sequence[NewMessage]]:
+    """Aggregates these messages as if no others came, for dry runs. Returns the progress of each and the messages that
+    are made of them. Nothing is stored."""
+    batch = AggregationBatch(json, rows[-1].accepted_at, {}, lambda name: True, listener=listener)
+    groups: dict[GroupKey, int] = {}
+    for row in rows:
+        item = find_arrival(planner, row, json)
+        if isinstance(item, Progress):
+            batch.progress.append(item)
+            continue
+        batch.add(item)
+        groups[item.name] = item.stop
+        if batch.progress[-1].stays_open:
+            batch.progress[-1] = continue_after(planner, row, item.message, item.stop, listener)
+    for name, stop in groups.items():
+        batch.end_group(name, planner, stop)
+    for finished in batch.finished:
+        batch.make_message(finished, ())
+    return batch.progress, [new for _, new in batch.changes().made]
+
+
+def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec) -> AggregationGroup:
+    """The group of a split message of which no part has arrived. It has the variables from before the split."""
+    source, route = row.source, planner.route
+    if not route.streaming:
+        with suppress(PlanEnded, MessageError):  # the split has run the same steps
+            at_split = replace(row, stage=f"split:{route.split_index}")
+            source = source_with_variables(message_at_stage(planner, at_split, read_body(row), json))
+    origin = GroupOrigin(
+        derived_uid("gathered", *name[:3], row.uid), row.row, dict(row.headers), dict(source), row.caller
+    )
+    return AggregationGroup(name=name, number=row.row, config_hash=route.config_hash, about=pack(origin))
+
+
+def _item_order(item: GroupItem) -> tuple[int, int]:
+    return item.place, item.message
+
+
+def _decode_state(group: AggregationGroup) -> Any:
+    return None if group.state is None else msgspec.msgpack.decode(group.state)
+
+
+def _encode_state(folded: Folded) -> bytes | None:
+    return None if folded.state is None else msgspec.msgpack.encode(folded.state)

@@ -1,0 +1,451 @@
+"""The task of aggregating steps: applies waiting messages to their groups in the order of acceptance, and ends groups
+whose time has come."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Any, TypeVar
+
+from esb.engine.routing.log_extras import about_message
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.staged.aggregation_state import (
+    LAST_PLACE,
+    AggregationBatch,
+    Arrival,
+    empty_group,
+    find_arrival,
+    group_key,
+    group_name,
+    is_incomplete,
+    split_uid,
+)
+from esb.engine.staged.large_groups import LARGE_BYTES, make_group_message
+from esb.engine.staged.resume import (
+    OWNED_FOLD,
+    continue_after,
+    end_at_stage,
+    find_step,
+    message_at_start,
+    read_body,
+    step_index,
+    stored_message,
+)
+from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, is_temporary
+from esb.engine.staged.stage_loop import StageLoop, process_isolated
+from esb.engine.staged.store import aggregates, step_requests
+from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostPart
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.records import MessageState, NewDelivery, OpenMessage, Progress
+from esb.engine.store.stages import stages_of
+from esb.errors import BodyDamaged, MessageError, NotReady
+
+log = logging.getLogger("esb.routing")
+T = TypeVar("T")
+
+PAGE_MESSAGES = 200
+"""Messages or groups of one transaction."""
+POSTPONE_S = 60.0
+"""Delay before a group that cannot be ended now is tried again."""
+
+INCOMPLETE_RECHECK_S = 3600.0
+"""Delay before it is checked again whether a split message that ended early was discarded."""
+
+
+class Aggregator:
+    """Aggregates the messages of all routes in one task, so that two messages of one group are never applied at once.
+
+    `running_configs` returns the hashes of the configurations that plan messages now. `is_local` returns whether this
+    process aggregates a route, or one group of it. `on_progress` gets the id of each message that continued, `on_made`
+    route and id of each aggregated message. `forward` returns the delivery that takes a message to the node that owns
+    its key, None when that is this node.
+    """
+
+    def __init__(
+        self,
+        context: StageContext,
+        running_configs: Callable[[], Sequence[str]],
+        is_local: Callable[[str, GroupKey | None], bool],
+        on_progress: Callable[[str], None],
+        on_made: Callable[[str, str], None],
+        forward: Callable[[Arrival], NewDelivery | None] = lambda arrival: None,
+    ) -> None:
+        self._forward = forward
+        self._context = context
+        self._store = context.store
+        self._running_configs = running_configs
+        self._is_local = is_local
+        self._on_progress = on_progress
+        self._on_made = on_made
+        self.turn = asyncio.Lock()
+        """Held while groups are in memory. Others take it to change a group in the store."""
+        self._known_configs: Sequence[str] = ()
+        self._held_routes: set[str] = set()  # a message is not ready in this run: nothing of its route may pass it
+        self._loop = StageLoop(
+            context.clock, context.aggregation_wakeup, "messages in front of steps that keep a state"
+        )
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every remaining group waits for a message or for its time."""
+        return self._loop.is_idle
+
+    async def run(self) -> None:
+        """Processes the waiting messages and due groups, then waits for more. Runs until cancelled."""
+        await self._loop.run(self._process_in_turn)
+
+    async def _process_in_turn(self) -> float | None:
+        async with self.turn:
+            return await self._process_all()
+
+    async def _process_all(self) -> float | None:
+        """Processes all waiting messages, then all due groups. Messages come first, so that one that arrived in time is
+        not late because the bus was down. Messages that arrive meanwhile wait for the next run. Returns the time of the
+        next run, None when only a new message needs one."""
+        self._held_routes.clear()
+        await self._end_removed_steps()
+        last = await self._store.read(step_requests.last_message_row)
+        for kind in ("fold", OWNED_FOLD):
+            await self._context.process_staged(kind, last, PAGE_MESSAGES, self._aggregate_page)
+        await self._end_split_groups()
+        if self._store.is_clock_unconfirmed:
+            # After a jump of the clock no group expires until an operator agrees.
+            return self._context.clock.now() + POSTPONE_S
+        while due := await self._store.read(
+            aggregates.read_due_groups, self._context.clock.now(), PAGE_MESSAGES, LARGE_BYTES
+        ):
+            await self._process_isolated(due, self._end_due_groups, self._on_group_failure)
+        return await self._store.read(aggregates.next_due_time)
+
+    async def _process_isolated(
+        self,
+        items: Sequence[T],
+        process: Callable[[Sequence[T]], Awaitable[None]],
+        on_failure: Callable[[T, Exception], Awaitable[None]],
+    ) -> None:
+        await process_isolated(items, process, on_failure, lambda: self._store.refusal is not None)
+
+    async def _on_message_failure(self, row: OpenMessage, error: Exception) -> None:
+        """Handles a message that cannot be aggregated. After an error of the store or the disk it is tried again, else
+        it is quarantined."""
+        if isinstance(error, NotReady):
+            self._held_routes.add(row.route)
+        if is_temporary(error):
+            self._loop.retry_message(row, error)
+            return
+        log.error(
+            "adding message %s to its group failed",
+            row.uid,
+            exc_info=error,
+            extra=about_message(row, "planning.failed"),
+        )
+        await self._quarantine(row, failure_reason(error))
+
+    async def _quarantine(self, row: OpenMessage, reason: str) -> None:
+        await self._commit(self._batch_of([Progress(message=row, state="quarantined", reason=reason)]))
+
+    async def _on_group_failure(self, group: AggregationGroup, error: Exception) -> None:
+        """Postpones a group that cannot be ended now."""
+        if not isinstance(error, NotReady):  # its cause is in the status, and is logged once
+            name = group.name
+            log.error("a group of %s in route %s could not be finished", name.step, name.route, exc_info=error)
+        batch = self._new_batch({group.name: group})
+        batch.postpone_group(group, POSTPONE_S)
+        await self._commit(batch)
+
+    async def _end_removed_steps(self) -> None:
+        """After a change of the configuration: ends the groups of steps that no longer exist, or exist in another
+        version."""
+        if self._known_configs == self._running_configs():
+            return
+        self._known_configs = self._running_configs()
+        for route, step, version in await self._store.read(aggregates.read_stateful_steps):
+            if self._is_local(route, None) and self._has_step(GroupKey(route, step, "", version)):
+                continue
+            log.info("route %s has no such %s any more: its open groups are finished", route, step)
+            end_groups = partial(
+                aggregates.end_step_groups, route=route, step=step, version=version, limit=PAGE_MESSAGES
+            )
+            while await self._store.write(end_groups) == PAGE_MESSAGES:
+                pass
+
+    def _is_continued(self, name: GroupKey) -> bool:
+        """Whether this process and the running configuration continue this group."""
+        return name.version == 0 or (self._is_local(name.route, name) and self._has_step(name))
+
+    def _has_step(self, name: GroupKey) -> bool:
+        """Whether a running configuration has this step. A route that only this machine cannot run counts as
+        present."""
+        planners = self._context.current_planners(name.route)
+        return (
+            any(_has_same_state(planner, name) for planner in planners)
+            if planners
+            else self._context.is_stopped(name.route, "")
+        )
+
+    def _new_batch(self, groups: dict[GroupKey, AggregationGroup]) -> AggregationBatch:
+        return AggregationBatch(
+            self._context.json, self._context.clock.now(), groups, self._is_continued, self._context.current_planners
+        )
+
+    # Messages
+
+    async def _aggregate_page(self, rows: Sequence[OpenMessage]) -> None:
+        """Aggregates one page of messages in order. A message that was being processed at a crash is processed alone,
+        so that it cannot affect others; after several crashes it is quarantined."""
+        safe: list[OpenMessage] = []
+        size = 0
+        for row in rows:
+            crashes = self._context.count_crashes(row)
+            size += row.size
+            if not crashes and size <= LARGE_BYTES:  # the trees of these messages are in memory together
+                safe.append(row)
+                continue
+            await self._process_isolated(safe, self._aggregate, self._on_message_failure)
+            safe, size = [], 0
+            if is_poison(crashes):
+                await self._quarantine(row, await self._context.forget_crashes(row, crashes))
+            else:
+                await self._process_isolated([row], self._aggregate, self._on_message_failure)
+        await self._process_isolated(safe, self._aggregate, self._on_message_failure)
+
+    def _batch_of(self, progress: Sequence[Progress]) -> AggregationBatch:
+        batch = self._new_batch({})
+        batch.progress += progress
+        return batch
+
+    async def _aggregate(self, rows: Sequence[OpenMessage]) -> None:
+        if not (rows := [row for row in rows if row.route not in self._held_routes]):
+            return
+        found, lost = await self._context.find_planners(rows)
+        with ExitStack() as tracked:
+            for row in rows:
+                tracked.enter_context(self._context.track(row))
+            items = await self._join_former_groups(await asyncio.to_thread(self._find_arrivals, found))
+            items = [self._forward_if_remote(item) for item in items]
+            arrivals = [item for item in items if isinstance(item, Arrival)]
+            batch = self._new_batch(await self._store.read(aggregates.read_groups, [item.name for item in arrivals]))
+            batch.progress += lost
+            parents = {item.row.parent for item in arrivals if item.row.parent is not None}
+            complete = await self._store.read(aggregates.find_planned, sorted(parents))
+            await asyncio.to_thread(self._add_items, batch, items, complete)
+            await self._commit(batch)
+
+    async def _join_former_groups(self, items: list[Arrival | Progress]) -> list[Arrival | Progress]:
+        """Leads each message to the group that format 1 has opened for its key, if there is one."""
+        arrivals = [item for item in items if isinstance(item, Arrival)]
+        if not (names := {item.former for item in arrivals if item.former is not None}):
+            return items
+        known = {*await self._store.read(aggregates.read_groups, list(names)), *(item.name for item in arrivals)}
+        return [self._choose_group(item, known) if isinstance(item, Arrival) else item for item in items]
+
+    def _choose_group(self, item: Arrival, known: set[GroupKey]) -> Arrival:
+        """A message keeps the `former` name while it has to look for that group, or its own, on another node."""
+        if item.former is not None and item.former in known:
+            return item._replace(name=item.former, former=None)
+        has_arrived = item.row.stage.startswith(OWNED_FOLD) and self._is_local(item.row.route, item.name)
+        return item._replace(former=None) if has_arrived else item
+
+    def _forward_if_remote(self, item: Arrival | Progress) -> Arrival | Progress:
+        """The progress that forwards a message to the node that owns its key; the item itself when that is this
+        node."""
+        delivery = self._forward(item) if isinstance(item, Arrival) else None
+        if delivery is None or isinstance(item, Progress):
+            return item
+        return Progress(message=item.row, deliveries=[delivery])
+
+    def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | Progress]:
+        guard = self._context.watchdog.guard_in_thread
+        return [
+            guard(f"route {row.route}", row.size, find_arrival, planner, row, self._context.json)
+            for planner, row in found
+        ]
+
+    def _add_items(self, batch: AggregationBatch, items: Sequence[Arrival | Progress], complete: set[str]) -> None:
+        """Adds the messages in their order. `complete` are the split messages whose parts are all made."""
+        for item in items:
+            if isinstance(item, Progress):
+                batch.progress.append(item)
+                continue
+            last = item.planner.route.steps[item.stop].step.of_parts and item.row.parent in complete
+            self._context.watchdog.guard_in_thread(f"route {item.row.route}", item.row.size, batch.add, item, last=last)
+
+    async def _commit(self, batch: AggregationBatch) -> None:
+        """Makes the messages of complete groups, then writes the whole batch in one transaction."""
+        with ExitStack() as until_commit:
+            for finished in batch.finished:
+                await make_group_message(self._context, batch, finished, until_commit)
+            changes = batch.changes()
+            deliveries = await asyncio.shield(self._store.save_aggregation(changes))
+        if deliveries:
+            self._context.enqueue(deliveries)
+        made = [new for _, new in changes.made]
+        self._context.wake_for(stages_of(made))
+        for progress in changes.progress:
+            self._context.wake_for({progress.stage, *stages_of(progress.made)})
+            self._on_progress(progress.message.uid)
+        for new in made:
+            self._on_made(new.route, new.uid)
+
+    # Split messages whose parts are aggregated again
+
+    async def _end_split_groups(self) -> None:
+        """Ends the groups of split messages whose parts have all arrived or ended."""
+        after: int | None = 0
+        while after is not None:
+            after, ready = await self._store.read(
+                aggregates.read_split_messages, PAGE_MESSAGES, after, self._store.bodies.file
+            )
+            for row in ready:
+                await self._process_isolated([row], self._end_split_group, self._on_message_failure)
+
+    async def _end_split_group(self, rows: Sequence[OpenMessage]) -> None:
+        [row] = rows
+        planner = await self._context.find_planner(row.route, row.config_hash)
+        if planner is None:
+            if not self._context.is_stopped(row.route, row.config_hash):
+                await self._commit(self._batch_of([config_lost(row)]))
+            return
+        stop = step_index(row.stage)
+        name = group_name(planner, stop, group_key(row.uid, row.headers))
+        groups = await self._store.read(aggregates.read_groups, [name])
+        input_error, lost_parts = await self._store.read(aggregates.read_lost_parts, row.row)
+        batch = self._new_batch(groups)
+        if input_error:
+            # The message lacks parts until an operator has corrected and released it. Its group waits for them.
+            for group in groups.values():
+                batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)
+        elif groups or not (
+            _are_duplicates(lost_parts) or await self._store.read(aggregates.has_passed_parts, row.row)
+        ):
+            if name not in groups:
+                groups = {name: await asyncio.to_thread(empty_group, name, row, planner, self._context.json)}
+            details = _describe_parts(row, lost_parts)
+            await asyncio.to_thread(batch.close_group, groups[name], planner, stop, details)
+        state: MessageState = "quarantined" if input_error else "split"
+        batch.progress.append(Progress(message=row, state=state, reason=input_error, next_index=row.parts_done))
+        await self._commit(batch)
+
+    # Groups whose time has come
+
+    async def _end_due_groups(self, due: Sequence[AggregationGroup]) -> None:
+        batch = self._new_batch({group.name: group for group in due})
+        for group in due:
+            if group.name.version == 0 and await self._keep_or_drop(batch, group):
+                continue
+            planner = await self._context.find_planner(group.name.route, group.config_hash)
+            is_stopped = planner is None and self._context.is_stopped(group.name.route, group.config_hash)
+            if is_stopped or group.name.route in self._held_routes:
+                batch.postpone_group(group, POSTPONE_S)
+            elif planner is None:
+                await self._park_group(batch, group)
+            else:
+                await self._end_due_group(batch, group, planner)
+        await self._commit(batch)
+
+    async def _keep_or_drop(self, batch: AggregationBatch, group: AggregationGroup) -> bool:
+        """Keeps the parts of a split message that ended early while the message is quarantined, and deletes them after
+        it was discarded. Returns False for a group that can be ended."""
+        whole = await self._store.message_state(split_uid(group.name))
+        if whole is not None and whole.state in ("quarantined", "open"):
+            batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)
+            return True
+        if is_incomplete(group) and (whole is None or whole.state in ("dropped", "superseded")):
+            batch.drop_group(group)
+            return True
+        return False
+
+    async def _end_due_group(self, batch: AggregationBatch, group: AggregationGroup, planner: Planner) -> None:
+        stop = find_step(planner, group.name.step)
+        is_removed, last_place = not self._is_continued(group.name), LAST_PLACE
+        if not is_removed:
+            owner = f"route {group.name.route}"
+            try:
+                released_to = await self._context.watchdog.run_in_thread(
+                    owner, 0, batch.close_group, group, planner, stop
+                )
+            except NotReady:
+                raise
+            except Exception as error:
+                log.error(
+                    "step %s: error in its code: its group is finished",
+                    group.name.step,
+                    exc_info=error,
+                    extra={"route": group.name.route},
+                )
+                is_removed = True
+            else:
+                if released_to is None:
+                    return
+                last_place = released_to
+        waiting = [
+            item
+            for item in await self._store.read(aggregates.read_items, group, last_place, PAGE_MESSAGES)
+            if item.value is None
+        ]
+        if is_removed and len(waiting) < PAGE_MESSAGES:
+            batch.end_unchanged(group, planner, stop)
+        for item in waiting:
+            [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
+            batch.release_message(group, item, await self._release(row, group.name.step))
+
+    async def _release(self, row: OpenMessage, step: str) -> Progress:
+        """Plans a released message from the step after, with the configuration that accepted it."""
+        planner = await self._context.find_planner(row.route, row.config_hash)
+        if planner is None:
+            return config_lost(row)
+        try:
+            return await self._context.watchdog.run_in_thread(
+                f"route {row.route}", row.size, self._plan_released, planner, row, step
+            )
+        except BodyDamaged as error:
+            return Progress(message=row, state="quarantined", reason=failure_reason(error))
+
+    def _plan_released(self, planner: Planner, row: OpenMessage, step: str) -> Progress:
+        data = read_body(row)
+        try:
+            stop = find_step(planner, step)
+            message, begin = message_at_start(planner, row, data, self._context.json)
+            return continue_after(planner, row, planner.message_before(stop, message, begin, row.answers), stop)
+        except (PlanEnded, MessageError) as error:
+            return end_at_stage(planner, row, stored_message(row, data), error)
+
+    async def _park_group(self, batch: AggregationBatch, group: AggregationGroup) -> None:
+        """Ends a group whose configuration can no longer be built. Its messages need attention."""
+        items = await self._store.read(aggregates.read_items, group)
+        batch.park_group(group, items)
+        for item in items:
+            if item.value is None:
+                [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
+                batch.progress.append(config_lost(row))
+
+
+def _are_duplicates(lost_parts: Sequence[LostPart]) -> bool:
+    """Whether parts were lost, and only because they came before."""
+    return bool(lost_parts) and all(
+        item.state == "dropped" and item.reason.startswith("duplicate") for item in lost_parts
+    )
+
+
+def _describe_parts(row: OpenMessage, lost_parts: Sequence[LostPart]) -> dict[str, Any]:
+    """The variables `gathered` of a message that is made of all parts of `row`."""
+    failed = [item for item in lost_parts if item.state != "dropped"]
+    return {
+        "parts": row.parts_done,
+        "failed": [{name: getattr(item, name) for name in item.__struct_fields__} for item in failed],
+        "dropped": len(lost_parts) - len(failed),
+        "error": "",
+    }
+
+
+def _has_same_state(planner: Planner, name: GroupKey) -> bool:
+    """Whether this configuration has the step with the same version of its state."""
+    route = planner.route
+    return any(
+        route.step_name(stop) == name.step and getattr(route.steps[stop].step, "version", None) == name.version
+        for stop in route.stops
+    )

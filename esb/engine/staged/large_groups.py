@@ -1,0 +1,62 @@
+"""Makes the message of a complete group within limits. A group that is too large is copied piece by piece into one
+quarantined message, so that it is never in memory."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+
+from esb.engine.staged.aggregation_state import AggregationBatch, FinishedGroup
+from esb.engine.staged.resume import group_size_error
+from esb.engine.staged.stage_context import StageContext
+from esb.engine.staged.store import aggregates
+from esb.errors import MessageError
+
+LARGE_BYTES = 1_000_000
+"""Bytes of bodies that are processed together. A larger group is ended alone, and counts as the cause of a crash."""
+MAX_GROUP_CRASHES = 2
+"""Crashes after which a group is set aside: one fewer than for a message, which would be blamed in its place."""
+
+
+async def make_group_message(
+    context: StageContext, batch: AggregationBatch, finished: FinishedGroup, until_commit: ExitStack
+) -> None:
+    """Adds the message of a complete group to the batch."""
+    store, group = context.store, finished.group
+    step = finished.planner.route.steps[finished.stop]
+    only_last = step.fold_members.needs_only_last
+    new_size = sum(len(item.value or b"") for item in finished.new_items)
+    size = 0 if only_last else new_size + await store.read(aggregates.read_size, group)
+    work_id = f"group:{group.name.step}:{group.number}"
+    error = group_size_error(step, size)
+    if (crashes := store.count_crashes("claim", work_id)) >= MAX_GROUP_CRASHES:
+        error = _memory_error(size, f"the process died {crashes} times")
+    if error is None:
+        if size > LARGE_BYTES:
+            until_commit.enter_context(store.inflight.track("claim", work_id))
+        try:
+            items = await store.read(aggregates.read_last_item if only_last else aggregates.read_items, group)
+            size = sum(len(item.value or b"") for item in (*items, *finished.new_items))
+            await context.watchdog.run_in_thread(f"route {group.name.route}", size, batch.make_message, finished, items)
+        except MemoryError:
+            error = _memory_error(size, "the memory was full")
+    if error is not None:
+        batch.set_aside(finished, await store.write_body(_as_array(context, finished)), error)
+
+
+def _memory_error(size: int, event: str) -> MessageError:
+    text = f"{event} while this group of {size} bytes was joined; give esb more memory, then release it"
+    return MessageError(text, code="M345")
+
+
+async def _as_array(context: StageContext, finished: FinishedGroup) -> AsyncIterator[bytes]:
+    """The items of a group as a JSON array, in pieces."""
+    new = sorted((item.place, item.message, item.value) for item in finished.new_items if item.value is not None)
+    after, mark = (-(2**63), 0), b"["
+    while page := await context.store.read(aggregates.read_values, finished.group, after, LARGE_BYTES):
+        after = page[-1][:2]
+        page += [item for item in new if item[:2] < after]
+        new = [item for item in new if item[:2] > after]
+        yield mark + b",".join(item[2] for item in sorted(page))
+        mark = b","
+    yield (mark + b",".join(item[2] for item in new) if new else b"") + b"]"

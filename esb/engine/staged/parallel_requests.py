@@ -1,0 +1,173 @@
+"""The requests of a RemoteStep, which are all sent at once."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.staged.request_protocol import UnknownReplies, WaitingMessage, request_fingerprint
+from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
+from esb.engine.staged.store.step_requests import RequestState, RequestTurn
+from esb.engine.store.records import FIRST_REQUEST_NR, NewDelivery, NewMessage, Progress, has_unplanned
+from esb.errors import MessageError
+from esb.message.delivery_marks import REQUEST_ID_KEY
+from esb.plugin.remote_steps import Answer, Question, requested_route
+
+MAX_CACHED_REPLIES, MAX_CACHED_REPLY_BYTES = 10_000, 65_536
+"""Replies that are cached for other messages, and the bytes of the largest one."""
+
+
+class ReplyCache:
+    """Replies that are reused for the same request of other messages. The cache is in memory, so it is empty after a
+    restart."""
+
+    def __init__(self) -> None:
+        self._answers: OrderedDict[bytes, tuple[float, Answer, str]] = OrderedDict()
+
+    def get(self, fingerprint: bytes, now: float) -> Answer | None:
+        """The cached reply to a request; None when there is none, or it has expired."""
+        until, answer, _ = self._answers.get(fingerprint, (0.0, None, ""))
+        return answer if until > now else None
+
+    def put(self, target: str, answer: Answer, until: float, now: float) -> None:
+        """Caches a reply, unless it has expired or is too large."""
+        if until <= now or len(answer.body) > MAX_CACHED_REPLY_BYTES:
+            return
+        self._answers[answer.about] = until, answer, target
+        self._answers.move_to_end(answer.about)
+        while len(self._answers) > MAX_CACHED_REPLIES:
+            self._answers.popitem(last=False)
+
+    def forget(self, targets: Collection[str]) -> None:
+        """Removes the replies of these targets and of all routes, which may reply differently under a new
+        configuration."""
+        for fingerprint, (_, _, target) in list(self._answers.items()):  # a thread may add to them meanwhile
+            if target in targets or requested_route(target) is not None:
+                self._answers.pop(fingerprint, None)
+
+
+class NewRequest(Struct, frozen=True):
+    """A new request with its fingerprint. `made` are messages for the same commit: the one that enters a route, and
+    copies."""
+
+    delivery: NewDelivery
+    fingerprint: bytes
+    made: Sequence[NewMessage] = ()
+
+
+class ParallelRequests:
+    """Implements `StepRequests` for a RemoteStep. `can_expire` is false after a jump of the clock, until an operator
+    agrees."""
+
+    def __init__(self, can_expire: Callable[[], bool] = lambda: True) -> None:
+        self.cache = ReplyCache()
+        self._can_expire = can_expire
+
+    def plan_turn(self, waiting: WaitingMessage, state: RequestState, now: float) -> RequestTurn | None:
+        """Plans the requests that are not sent yet, or continues the message when the step has enough replies."""
+        planner, row, message, stop = waiting.planner, waiting.row, waiting.message, waiting.stop
+        step = planner.route.steps[stop].step
+        requests = planner.call_step(stop, message, step.asks, decisions_of(row))
+        if requests is None:
+            return RequestTurn(continue_after(planner, row, message, stop))
+        new_replies, new_requests = self._plan_requests(planner, stop, requests, state, now)
+        replies = {**state.answers, **new_replies}
+        missing = len({request.target for request in requests} - replies.keys())
+        try:
+            if step.enough(replies, missing):
+                after = planner.apply_answers(stop, message, replies, decisions_of(row))
+                return RequestTurn(continue_after(planner, row, after, stop), new_replies)
+        except (PlanEnded, MessageError) as error:
+            return RequestTurn(end_at_stage(planner, row, message, error), new_replies)
+        if not new_requests:
+            return None
+        progress = Progress(
+            message=row,
+            made=[made for new in new_requests.values() for made in new.made],
+            deliveries=[new.delivery for new in new_requests.values()],
+            stage=row.stage,
+        )
+        fingerprints = {name: new.fingerprint for name, new in new_requests.items()}
+        final = [name for name, new in new_requests.items() if REQUEST_ID_KEY in new.delivery.values]
+        return RequestTurn(progress, new_replies, fingerprints, final=final)
+
+    def _plan_requests(
+        self, planner: Planner, stop: int, requests: Sequence[Question], state: RequestState, now: float
+    ) -> tuple[dict[str, Answer], dict[str, NewRequest]]:
+        """The replies known for requests without a stored reply, and the new requests."""
+        step = planner.route.steps[stop].step
+        replies: dict[str, Answer] = {}
+        new: dict[str, NewRequest] = {}
+        for request in requests:
+            name = request.target
+            deadline, reply = state.waiting.get(name), state.answers.get(name)
+            if reply is not None:
+                self.cache.put(name, reply, now + step.reuse_seconds(reply), now)
+            elif name in state.final:
+                replies[name] = state.final[name]
+            elif name in state.failed:
+                replies[name] = Answer(reason=state.failed[name], about=state.marks.get(name, b""))
+            elif deadline is not None and deadline <= now and self._can_expire():
+                replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""))
+            elif name not in state.waiting:
+                number = state.numbers.get(name, FIRST_REQUEST_NR * (stop + 1))
+                planned = planner.plan_request(stop, request, number, reply_deadline(planner, stop, name, now))
+                fingerprint = request_fingerprint(request, planned.delivery)
+                cached, route = self.cache.get(fingerprint, now), requested_route(name)
+                if cached is not None:
+                    replies[name] = cached
+                elif route is None:
+                    new[name] = NewRequest(planned.delivery, fingerprint, planned.copies)
+                else:
+                    entering = planner.plan_route_request(route, request.message, planned.delivery.nr)
+                    new[name] = NewRequest(planned.delivery, fingerprint, [entering])
+        return replies, new
+
+    def replay(
+        self, waiting: WaitingMessage, recorded: Mapping[bytes, Answer]
+    ) -> dict[str, Answer] | UnknownReplies | None:
+        """The recorded replies, and the replies of called routes that send no requests themselves."""
+        planner, stop = waiting.planner, waiting.stop
+        step = planner.route.steps[stop].step
+        requests = planner.call_step(stop, waiting.message, step.asks, decisions_of(waiting.row))
+        if requests is None:
+            return None
+        replies: dict[str, Answer] = {}
+        for request in requests:
+            fingerprint = request_fingerprint(request, planner.plan_request(stop, request, 0, None).delivery)
+            reply = recorded.get(fingerprint) or _route_reply(planner, request)
+            if reply is not None:
+                replies[request.target] = replace(reply, about=fingerprint)
+        unknown = tuple(request.target for request in requests if request.target not in replies)
+        return UnknownReplies(unknown) if unknown and not step.enough(replies, len(unknown)) else replies
+
+
+def reply_deadline(planner: Planner, stop: int, name: str, now: float) -> float | None:
+    """The deadline of a request that is sent now, from the timeouts of the step and of a called route. None means no
+    deadline."""
+    step = planner.route.steps[stop]
+    limits = [step.step.timeout, None if requested_route(name) is None else step.request_targets[name].expires]
+    return min((now + limit for limit in limits if limit is not None), default=None)
+
+
+def _route_reply(planner: Planner, request: Question) -> Answer | None:
+    """The reply of a route that sends no requests itself; None when the reply depends on others."""
+    route = requested_route(request.target)
+    if route is None:
+        return None
+    new = planner.plan_route_request(route, request.message, 0)
+    reply = next((item.answer for item in _with_made(new) if item.answer is not None), None)
+    # A target, or a later step, may still reply.
+    is_pending = has_unplanned([new]) or any(item.deliveries for item in _with_made(new))
+    return reply or (None if is_pending else Answer(reason="it ended without a reply"))
+
+
+def _with_made(new: NewMessage) -> Iterator[NewMessage]:
+    yield new
+    for made in new.made_messages:
+        yield from _with_made(made)

@@ -1,0 +1,413 @@
+"""Splits one body into parts and plans each of them. The body is streamed in constant memory when the codec can do
+so."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.config.contracts.waivers import waivers_of
+from esb.engine.routing.compiled_route import all_steps
+from esb.engine.routing.decimal_marks import marks_of
+from esb.engine.routing.message_keys import content_digest
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.routing.stored_variables import source_with_variables
+from esb.engine.staged.bad_parts import MAX_BAD, BadParts
+from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
+from esb.engine.staged.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
+from esb.engine.staged.store.faulty_files import DIGEST_BYTES
+from esb.engine.store.records import NewBody, NewMessage, OpenMessage, file_name
+from esb.errors import DecodeError, MessageError
+from esb.message.absent_list import check_absent_list
+from esb.message.content_type import ContentType
+from esb.message.ids import NumberedUids
+from esb.message.message import PROBE_HEADER, BadPart, Message, Part
+from esb.plugin.interfaces import Codec
+from esb.plugin.members import CodecMembers, StepMembers
+from esb.plugin.watchdog import Watchdog
+
+MAX_CHUNK_PARTS = 500
+"""Parts of one commit."""
+
+MAX_CHUNK_BYTES = 2_000_000
+"""Bytes of one commit's parts; the last part may exceed the limit."""
+
+READ_BYTES = 262_144
+"""Bytes read from a body's file at a time."""
+
+MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
+
+
+PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
+"""A part before its plan: whether it is the last one, and the error of a part that cannot be used."""
+
+
+class PartReader:
+    """Reads and plans the parts of one message, a chunk at a time. Its methods run in one thread, under the watchdog.
+    With `has_digests`, `digests` has a digest for each part so far, by which a corrected file is recognised."""
+
+    def __init__(
+        self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog, listener: PlanListener | None = None
+    ) -> None:
+        self._planner = planner
+        self._row = row
+        self._json = json
+        self._watchdog = watchdog
+        self._listener = listener
+        self._message = stored_message(row, row.body or b"")
+        split_at = planner.route.split_index
+        assert split_at is not None
+        self._split: Any = planner.route.steps[split_at].step
+        self._unwrapping = planner.route.steps[: split_at - 1] if planner.route.streaming else ()
+        if self._unwrapping:
+            self._message = self._message.with_(media_type=read_step(planner).codec.media_type)
+        self._index = 0
+        self._uids = NumberedUids(row.uid, "part")
+        self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
+        self._streams: list[Iterable[Part | BadPart]] = []
+        self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
+        self._raw_json = False
+        self._shares_origin = False
+        self._pattern = self._message  # the values that all parts share
+        is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
+        self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
+        self.digests = bytearray()
+
+    def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
+        """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
+        With `whole` it reads the body to its end first."""
+        try:
+            allows_bad = StepMembers.of(self._split).allows_bad
+            if allows_bad is not None and not skip and not self._is_waived():
+                self._require_few_bad(allows_bad)
+            elif whole or self._split.whole or self._has_totals():
+                self._read_to_end()
+            self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
+        except MessageError as error:
+            return error
+        return None
+
+    def close(self) -> None:
+        """Ends the streams of the codec that are not read to their end."""
+        self._parts = iter(())
+        while self._streams:
+            if isinstance(stream := self._streams.pop(), Generator):
+                stream.close()
+
+    def _is_waived(self) -> bool:
+        return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))
+
+    def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
+        """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
+        trial = PartReader(self._planner, self._row, self._json, self._watchdog)
+        trial.has_digests, trial._streams = False, self._streams
+        self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, trial._start, 0)
+        parts, is_finished = BadParts(), False
+        while not is_finished:
+            made, error, is_finished = trial.next_chunk()
+            if error is not None:
+                raise error
+            parts.add(made)
+        if parts.bad and not allows_bad(parts.bad, parts.total):
+            raise parts.error()
+
+    def read_sample(self, size: int) -> list[Any]:
+        """The trees of the parts within the first bytes of the body, up to an error, without `start`."""
+        return self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._read_sample, size)
+
+    def _read_sample(self, size: int) -> list[Any]:
+        trees = []
+        with suppress(MessageError):
+            for part in self._source():
+                size -= len(part.raw) + 1
+                if size < 0:
+                    break
+                if type(part) is Part:
+                    trees.append(part.tree)
+        return trees
+
+    def _read_to_end(self) -> None:
+        """The time limit holds for each part, as it does when the parts are made."""
+        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
+        parts = iter(within(owner, self._row.size, self._source))
+        while within(owner, self._row.size, next, parts, None) is not None:
+            pass
+
+    def _start(self, skip: int) -> None:
+        self._parts = with_last(iter(self._source()))
+        self._message = whole = self._message.with_(source=source_with_variables(self._message))
+        codec = self._json if self._raw_json and whole.codec is None else whole.codec
+        self._pattern = replace(
+            whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
+        )
+        for _ in range(skip):
+            self._watchdog.renew_limit(self._row.size)  # a packed body has more parts than its size allows time for
+            found = next(self._parts, None)
+            if found is None:
+                raise MessageError(MOVED_PARTS, code="M283")
+            self._index += 1
+            if self.has_digests:
+                self.digests += self._digest(found[0])
+
+    def _digest(self, part: Part | BadPart) -> bytes:
+        values = (part.tree, b"") if type(part) is Part and not self._split.carry else self._values(part, 1)
+        return content_digest(values, part.raw)[:DIGEST_BYTES]
+
+    def _values(self, part: Part | BadPart, carried_form: int) -> Any:
+        """The values of a part with those that it carries: as a tree (0) or as JSON (1)."""
+        if isinstance(part, BadPart):
+            return part.raw
+        try:
+            return part.tree, self._carried_values(part)[carried_form]
+        except MessageError:
+            return part.tree
+
+    def read_head(self, size: int) -> bytes:
+        """The first bytes of the body, or of its text when the format is packed."""
+        with suppress(MessageError):  # reported with the first part
+            return self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._read_head, size)
+        return b""
+
+    def _read_head(self, size: int) -> bytes:
+        preview = CodecMembers.of(self._message.codec).preview
+        with closing(self._content()) as chunks:
+            return (next(chunks, b"") if preview is None else preview(chunks))[:size]
+
+    def _content(self) -> Generator[bytes, None, None]:
+        """The body in pieces, behind the steps that unwrap it for a streamed split."""
+        chunks: Iterable[bytes] = _chunks(self._row)
+        for step in self._unwrapping:
+            chunks = step.step.unwrap(chunks)
+        yield from chunks
+
+    def read_rows(self, limit: int | None = None) -> Rows:
+        """Reads the body once more, after `start`. Describes its first parts, up to an error."""
+        found = Rows([], [], [])
+        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
+        with suppress(MessageError):
+            parts = islice(within(owner, self._row.size, self._source), limit)
+            while (part := within(owner, self._row.size, next, parts, None)) is not None:
+                values = self._values(part, 0)
+                found.digests.append(self._digest(part))
+                found.likenesses.append(likeness_digest(values))
+                if len(found.cells) < DESCRIBED_ROWS:
+                    found.cells.append(describe_cells(values))
+        return found
+
+    def _require_list(self) -> None:
+        """Raises MessageError when a body without parts has its list under another name. Before a `gather` it must
+        have a list: it would pass as complete."""
+        keys = list(filter(None, self._split.path.split(".")))
+        is_required = self._planner.route.rejoin_index() is not None and keys != ["rows"] and not self._has_elements()
+        try:
+            tree = self._whole_tree()
+        except MessageError:
+            if is_required:
+                raise
+            return  # a stream can accept more, such as a body over max_size
+        check_absent_list(tree, keys, is_file=bool(file_name(self._row.source)))
+        if not is_required:
+            return
+        for key in keys:
+            tree = tree.get(key)
+        if tree is None:
+            place = f"body.{self._split.path}".rstrip(".")
+            text = f"{place} is null or missing, and would be gathered as an empty message"
+            raise MessageError(text, code="M283", place=place)
+
+    def _has_elements(self) -> bool:
+        """Whether the body was read in a format with elements, which cannot tell an empty list from a missing one."""
+        steps = all_steps(self._planner.route)
+        return any("elements" in step.codec_traits and step.step.format == self._message.format for step in steps)
+
+    def _whole_tree(self) -> Any:
+        if type(self._message.body) is not bytes:
+            return self._message.body
+        read, body = read_step(self._planner), b"".join(self._content())
+        return read.codec.decode(self._media().to_utf_8(body) if read.follows_charset else body).tree
+
+    def _media(self) -> ContentType:
+        """The media type of the content; that of an unwrapped one is not known."""
+        return ContentType.parse("" if self._unwrapping else self._row.media)
+
+    def _has_totals(self) -> bool:
+        """Whether the codec must check the whole file, for example its control totals, before any part is used."""
+        return self._planner.route.streaming and CodecMembers.of(read_step(self._planner).codec).whole
+
+    def _source(self) -> Iterable[Part | BadPart]:
+        """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree."""
+        route = self._planner.route
+        if route.streaming:
+            read = read_step(self._planner)
+            self._message = self._message.with_(format=read.format, codec=read.codec)
+            chunks: Iterable[bytes] = self._content()
+            if read.follows_charset:
+                chunks = self._media().chunks_to_utf_8(self._content)
+                self._message = _without_charset(self._message)
+            parts: Iterable[Part | BadPart] = read.codec.parts(chunks, self._split.path)
+            self._streams.append(parts)
+            return parts
+        if self._row.body is None and self._row.body_file is not None:
+            data = self._row.body_file.read()
+            self._message = self._message.with_(body=data, raw=data)
+        before = message_at_stage(self._planner, self._row, self._message.raw, self._json)
+        self._message = _without_charset(before)
+        divides = None if type(before.body) is bytes else CodecMembers.of(before.codec).divides
+        if divides is not None and divides(self._split.path):
+            parts = before.codec.parts([before.codec.encode(before.body, before.memory)], self._split.path)
+            with suppress(DecodeError):
+                if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
+                    self._streams.append(parts)
+                    return parts
+            items = [_tree_of(part) for part in parts]
+        else:
+            items = self._split.items(before.body, before.format)
+            if (written := self._parts_with_bytes(before, items)) is not None:
+                return written
+        self._raw_json = True
+        self._shares_origin = before.origin is not None and before.origin.annotate is not None
+        trees = map(before.annotated, items) if self._shares_origin and before.changed else items
+        return [Part(tree=item, raw=self._json.encode(item), outer=before.body, count=len(items)) for item in trees]
+
+    def _parts_with_bytes(self, before: Message, items: Sequence[Any]) -> list[Part] | None:
+        """The messages of a body with their own bytes, when the route writes them in their format again and their trees
+        hold no spelling. None when the bytes do not give exactly these items."""
+        route, origin = self._planner.route, before.origin
+        if not self._split.path or self._split.path != before.tree_rules.messages or origin is None or origin.annotate:
+            return None
+        later = route.steps[(route.split_index or 0) + 1 :]
+        writes = (step for step in later if step.effect.body == "written" and step.condition is None)
+        if getattr(getattr(next(writes, None), "step", None), "format", None) != before.format:
+            return None
+        with suppress(MessageError):
+            if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
+                parts = list(before.codec.parts([before.codec.encode(before.body, before.memory)], self._split.path))
+                if [part.tree if type(part) is Part else None for part in parts] == items:
+                    return [replace(part, outer=before.body, count=len(items)) for part in parts]
+        return None
+
+    def next_chunk(self) -> tuple[list[NewMessage], MessageError | None, bool]:
+        """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished."""
+        made: list[NewMessage] = []
+        try:
+            finished = self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._fill, made)
+        except MessageError as error:
+            return made, error, False
+        return made, None, finished
+
+    def _fill(self, made: list[NewMessage]) -> bool:
+        """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
+        All are read before the first is planned: the code of each stage then stays in the processor's cache."""
+        parts: list[PartMessage] = []
+        try:
+            return self._read_chunk(parts)
+        finally:
+            self._plan_chunk(parts, made)
+
+    def _read_chunk(self, parts: list[PartMessage]) -> bool:
+        """Adds the next parts, each within a time limit of its own. Returns whether the input is finished."""
+        renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
+        for part, last in self._parts:
+            self._index += 1
+            if self.has_digests:
+                self.digests += self._digest(part)
+            parts.append(self._to_message(part, last))
+            size += len(part.raw)
+            if len(parts) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
+                return last
+            renew_limit(whole_size)
+        if not self._index:
+            self._require_list()
+        return True
+
+    def _plan_chunk(self, parts: Sequence[PartMessage], made: list[NewMessage]) -> None:
+        """Plans the parts, each within a time limit of its own."""
+        renew_limit, planner, uid = self._watchdog.renew_limit, self._planner, self._row.uid
+        for message, body, decisions, last, error in parts:
+            renew_limit(body.size)
+            if error is None:
+                made.append(planner.plan_part(message, body, uid, decisions, last, self._listener))
+            else:
+                made.append(planner.plan_bad_part(message, body, uid, decisions, last, error))
+
+    def _to_message(self, part: Part | BadPart, last: bool) -> PartMessage:
+        index, pattern = self._index, self._pattern
+        uid = self._uids.uid(index)
+        body = NewBody(data=part.raw, size=len(part.raw), media=pattern.media_type)
+        decisions = DecisionLog(part=(index, None if isinstance(part, BadPart) else part.count, last, part.line))
+        if self._raw_json:
+            decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
+        if isinstance(part, BadPart):
+            return self._bad_message(part, uid), body, decisions, last, part.error
+        if self._split.carry:
+            try:
+                carried, decisions.carry = self._carried_values(part)
+            except MessageError as error:
+                return self._bad_message(part, uid), body, decisions, last, error
+            pattern = replace(pattern, parent=carried)
+        if part.about:
+            pattern = replace(pattern, source={**pattern.source, **part.about})
+        variables = part_variables(decisions)
+        origin = pattern.origin if self._shares_origin else part
+        message = replace(
+            pattern, uid=uid, body=part.tree, raw=part.raw, part=variables, memory=part.memory, origin=origin
+        )
+        return message, body, decisions, last, None
+
+    def _bad_message(self, part: Part | BadPart, uid: str) -> Message:
+        fields = part.raw if part.tree is None else part.tree
+        return self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
+
+    def _carried_values(self, part: Part) -> tuple[Mapping[str, Any], bytes]:
+        """The values that the parts carry from the whole message, cached for the same `outer`."""
+        if not self._split.carry:
+            return {}, b""
+        if self._carry_cache is None or self._carry_cache[0] is not part.outer:
+            seen = self._message.with_(body=part.outer)
+            values = {name: program.evaluate(seen) for name, program in self._split.carry.items()}
+            self._carry_cache = (part.outer, values, self._json.encode(values))
+        return self._carry_cache[1], self._carry_cache[2]
+
+
+def _tree_of(part: Part | BadPart) -> Any:
+    if isinstance(part, BadPart):
+        raise part.error
+    return part.tree
+
+
+def _without_charset(message: Message) -> Message:
+    """The parts of a message do not keep its charset, unless that is UTF-8."""
+    media = ContentType.parse(message.media_type)
+    return message if media.encoding == "utf-8" else message.with_(media_type=media.without_charset)
+
+
+def with_last(items: Iterator[Part | BadPart]) -> Iterator[tuple[Part | BadPart, bool]]:
+    """Yields each part with a flag for the last one. An error is raised after the parts before it."""
+    try:
+        item = next(items)
+    except StopIteration:
+        return
+    while True:
+        try:
+            following = next(items)
+        except StopIteration:
+            yield item, True
+            return
+        except MessageError:
+            yield item, False
+            raise
+        yield item, False
+        item = following
+
+
+def _chunks(row: OpenMessage) -> Iterator[bytes]:
+    if row.body is not None:
+        yield row.body
+        return
+    assert row.body_file is not None
+    yield from row.body_file.pieces(READ_BYTES)

@@ -1,0 +1,58 @@
+"""The requests of a staged step: one interface for steps that send all requests at once (RemoteStep) and for steps that
+send one after the other (SerialStep)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Protocol, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.routing.planner import Planner
+from esb.engine.staged.store.step_requests import RequestTurn
+from esb.engine.store.records import NewDelivery, OpenMessage
+from esb.message.delivery_marks import planned_values
+from esb.message.message import Message
+from esb.plugin.remote_steps import Answer, Question
+
+State = TypeVar("State", contravariant=True)
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class WaitingMessage(Struct, frozen=True):
+    """A stored message in front of a step with requests. `stop` is the index of the step."""
+
+    planner: Planner
+    row: OpenMessage
+    message: Message
+    stop: int
+
+
+class UnknownReplies(Struct, frozen=True):
+    """The targets of requests that were never sent, so that their replies are not recorded."""
+
+    targets: tuple[str, ...]
+
+
+class StepRequests(Protocol[State]):
+    """Plans the requests of a step and applies their replies. `State` is the stored state of the requests."""
+
+    def plan_turn(self, waiting: WaitingMessage, state: State, now: float, /) -> RequestTurn | None:
+        """Plans the next requests, or continues the message with its replies; None: it waits on. Raises PlanEnded or
+        MessageError when the step fails before its first request."""
+        ...
+
+    def replay(
+        self, waiting: WaitingMessage, recorded: Mapping[bytes, Answer], /
+    ) -> dict[str, Answer] | UnknownReplies | None:
+        """The replies that the step would get, from recorded ones by the fingerprint of their request. None: the
+        message skips the step. Raises PlanEnded or MessageError."""
+        ...
+
+
+def request_fingerprint(request: Question, delivery: NewDelivery) -> bytes:
+    """A hash over target, values and body of a request. Equal requests have the same one."""
+    data = request.message.raw if delivery.body is None else delivery.body.data
+    return hashlib.sha256(_encode((request.target, planned_values(delivery.values), data))).digest()

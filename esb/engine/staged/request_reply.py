@@ -1,0 +1,250 @@
+"""The task of steps that send requests to other systems. Requests are sent as deliveries, with the retries and limits
+of their targets; a message continues when it has its replies."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+
+from msgspec.structs import replace
+
+from esb.config.model import ReplySpec
+from esb.engine.routing.log_extras import about_message
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
+from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.staged.parallel_requests import ParallelRequests
+from esb.engine.staged.request_protocol import WaitingMessage
+from esb.engine.staged.resume import end_at_stage, message_at_stage, read_body, step_index, stored_message
+from esb.engine.staged.sequential_requests import SequentialRequests
+from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
+from esb.engine.staged.stage_loop import StageLoop, process_isolated
+from esb.engine.staged.store import step_requests
+from esb.engine.staged.store.sequential_requests import SequenceState
+from esb.engine.staged.store.step_requests import RequestState, RequestTurn, StepPlace
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.accounting import ENDED_STATES
+from esb.engine.store.records import OpenMessage, Progress, StoredDelivery, has_unplanned
+from esb.engine.store.stages import Stage, stages_of
+from esb.errors import MessageError, StoreError
+
+log = logging.getLogger("esb.routing")
+
+PAGE_MESSAGES = 64
+"""Messages that are planned and committed together."""
+MAX_SHARED_S = 0.1
+"""A message that takes longer to plan ends its batch, so that the others do not wait for it."""
+CLOCK_CHECK_S = 60.0
+"""Interval of checks whether an operator has confirmed a jump of the clock."""
+
+
+class RequestReply:
+    """Processes all messages in front of a step with requests, in one task. `on_progress` gets the id of each message
+    that continued, `on_answered` route and id of each one that needs no more replies. `reply_specs` are the routes
+    whose senders wait for an outcome."""
+
+    def __init__(
+        self,
+        context: StageContext,
+        on_progress: Callable[[str], None],
+        on_answered: Callable[[str, str], None],
+        pending_replies: PendingReplies,
+        reply_specs: Mapping[str, ReplySpec],
+    ) -> None:
+        self._context = context
+        self._store = context.store
+        self._on_progress = on_progress
+        self._on_answered = on_answered
+        self._pending_replies = pending_replies
+        self._reply_specs = reply_specs
+        self._loop = StageLoop(context.clock, context.request_wakeup, "messages that ask")
+        self._parallel = ParallelRequests(lambda: not self._store.is_clock_unconfirmed)
+        self._sequential = SequentialRequests()
+        self._answered_rows: set[int] = set()
+        self._failed_rows: set[int] = set()  # the store or a disk could not take their progress
+        self._is_resumed = False
+        self.cache = self._parallel.cache
+
+    def on_outcome(self, row: StoredDelivery) -> None:
+        """The outcome of a request is on disk."""
+        self.wake(row.message)
+
+    def wake(self, message: int) -> None:
+        """A message has a new reply on disk, or will get none."""
+        self._answered_rows.add(message)
+        self._context.request_wakeup.set()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every remaining message waits for a reply or for its time."""
+        return self._loop.is_idle
+
+    async def run(self) -> None:
+        """Processes the waiting messages, then waits for more. Runs until cancelled."""
+        await self._loop.run(self._process)
+
+    async def _process(self) -> float | None:
+        """Processes the messages that can continue. Returns the time of the next run."""
+        self._answered_rows |= self._failed_rows
+        self._failed_rows.clear()
+        try:
+            if not self._is_resumed:
+                await self._resume()
+                self._is_resumed = True
+            return await self._process_all()
+        except (StoreError, OSError):
+            self._is_resumed = False  # the rows that were taken from `_answered_rows` are lost
+            raise
+
+    async def _resume(self) -> None:
+        """Processes all stored messages once, since replies may have come just before the last shutdown. Later replies
+        are reported by `on_outcome` and `wake`."""
+        last = await self._store.read(step_requests.last_message_row)
+        await self._context.process_staged("remote", last, PAGE_MESSAGES, self._process_page)
+
+    async def _process_all(self) -> float | None:
+        """Processes the messages that have a new reply, whose time is over, or that have sent no request yet. It takes
+        a page of each in turn, since new messages may come without end. Returns the time of the next run."""
+        after, seen = 0, set[int]()
+        while True:
+            # Read once: an operator may confirm the clock during the queries below.
+            now, is_unconfirmed = self._context.clock.now(), self._store.is_clock_unconfirmed
+            answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
+            self._answered_rows.difference_update(answered)
+            overdue = set() if is_unconfirmed else await self._read_overdue(now, seen)
+            ready = await self._store.read(step_requests.read_ready, after, PAGE_MESSAGES)
+            if not (answered or overdue or ready):
+                if is_unconfirmed:
+                    return now + CLOCK_CHECK_S
+                return await self._store.read(step_requests.next_overdue, now)
+            after = ready[-1] if ready else after
+            seen |= overdue  # a message whose route this machine cannot run stays overdue
+            await self._process_rows([*{*answered, *overdue, *ready}])
+
+    async def _read_overdue(self, now: float, seen: set[int]) -> set[int]:
+        """The messages whose time is over."""
+        return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
+
+    async def _process_rows(self, numbers: Sequence[int]) -> None:
+        rows = await self._store.read(engine_queries.stored_messages, numbers, self._store.bodies.file)
+        await self._process_page([row for row in reversed(rows) if Stage.parse(row.stage).kind == "remote"])
+
+    async def _process_page(self, rows: Sequence[OpenMessage]) -> None:
+        """Processes one page. A message that was being processed at a crash is processed alone, so that it cannot
+        affect others; after several crashes it is quarantined."""
+        crashes = {row.row: self._context.count_crashes(row) for row in rows}
+        await self._plan_isolated([row for row in rows if not crashes[row.row]])
+        for row in rows:
+            if is_poison(crashes[row.row]):
+                await self._quarantine(row, await self._context.forget_crashes(row, crashes[row.row]))
+            elif crashes[row.row]:
+                await self._plan_isolated([row])
+
+    async def _plan_isolated(self, rows: Sequence[OpenMessage]) -> None:
+        await process_isolated(rows, self._plan_and_commit, self._on_failure)
+
+    async def _on_failure(self, row: OpenMessage, error: Exception) -> None:
+        """Handles a message that cannot be planned. After an error of the store or the disk it is tried again, else it
+        is quarantined."""
+        if is_temporary(error):
+            self._failed_rows.add(row.row)
+            self._loop.retry_message(row, error)
+            return
+        log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
+        await self._quarantine(row, failure_reason(error))
+
+    async def _quarantine(self, row: OpenMessage, reason: str) -> None:
+        await self._commit([RequestTurn(Progress(message=row, state="quarantined", reason=reason))])
+
+    async def _plan_and_commit(self, rows: Sequence[OpenMessage]) -> Sequence[OpenMessage]:
+        """Plans the messages one after the other in one thread, and commits them together. Returns the messages that
+        were not planned because an earlier one took long."""
+        found, lost = await self._context.find_planners(rows)
+        found.sort(key=lambda item: is_slow(*item))
+        now = 0.0 if self._store.is_clock_unconfirmed else self._context.clock.now()  # at 0 no request is overdue
+        places = [position_of(planner, row) for planner, row in found]
+        states = await self._store.read(step_requests.read_request_states, places, now)
+        with ExitStack() as tracked:
+            for row in rows:
+                tracked.enter_context(self._context.track(row))
+            planned = await asyncio.to_thread(self._plan_turns, found, states)
+        await self._commit([*map(RequestTurn, lost), *(turn for turn in planned if turn is not None)])
+        return [row for _, row in found[len(planned) :]]
+
+    def _plan_turns(
+        self, found: Sequence[tuple[Planner, OpenMessage]], states: Sequence[RequestState | SequenceState]
+    ) -> list[RequestTurn | None]:
+        """Plans the messages in order, up to the first one that takes long."""
+        planned: list[RequestTurn | None] = []
+        guard = self._context.watchdog.guard_in_thread
+        for (planner, row), state in zip(found, states, strict=True):
+            started = time.monotonic()
+            planned.append(guard(f"route {row.route}", row.size, self._plan_turn, planner, row, state))
+            if is_slow(planner, row) or time.monotonic() - started > MAX_SHARED_S:
+                break
+        return planned
+
+    def _plan_turn(self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState) -> RequestTurn | None:
+        """Plans the next requests, or continues the message with its replies. None: it waits on."""
+        data = read_body(row)
+        message = stored_message(row, data)
+        try:
+            message = message_at_stage(planner, row, data, self._context.json)
+            waiting, now = WaitingMessage(planner, row, message, step_index(row.stage)), self._context.clock.now()
+            if isinstance(state, SequenceState):
+                return self._sequential.plan_turn(waiting, state, now)
+            return self._parallel.plan_turn(waiting, state, now)
+        except (PlanEnded, MessageError) as error:
+            return RequestTurn(end_at_stage(planner, row, message, error))
+
+    async def _commit(self, turns: Sequence[RequestTurn]) -> None:
+        if not turns:
+            return
+        turns = [self._with_reply_deadline(turn) for turn in turns]
+        deliveries = await asyncio.shield(self._store.save_requests(turns))
+        if deliveries:
+            self._context.enqueue(deliveries)
+        for turn in turns:
+            self._notify(turn.progress)
+
+    def _with_reply_deadline(self, turn: RequestTurn) -> RequestTurn:
+        """The turn, in which the delivery that a sender waits for expires with the sender's timeout."""
+        progress = turn.progress
+        spec = self._reply_specs.get(progress.message.route)
+        if spec is None or turn.requests:
+            return turn
+        at = progress.message.accepted_at
+        deliveries, made = limit_deliveries(spec, at, progress.deliveries), limit_made_messages(spec, at, progress.made)
+        return replace(turn, progress=replace(progress, deliveries=deliveries, made=made))
+
+    def _notify(self, progress: Progress) -> None:
+        """Wakes other tasks and waiting senders after a message's progress is on disk."""
+        message = progress.message
+        self._context.wake_for(stages_of(progress.made))
+        if progress.stage == message.stage:
+            if any(request.state in ENDED_STATES for request in progress.deliveries):
+                self.wake(message.row)  # a test message's request is not sent, so no outcome will wake it
+            return
+        spec = self._reply_specs.get(message.route) or ReplySpec()
+        if progress.stage or has_unplanned(progress.made):
+            self._context.wake_for([progress.stage])
+        elif reply := immediate_reply(spec, message.uid, progress, progress.made):
+            self._pending_replies.resolve(message.uid, reply)
+        self._on_progress(message.uid)
+        self._context.wake_group_of(message)
+        if Stage.parse(progress.stage).kind != "remote":
+            self._on_answered(message.route, message.uid)
+
+
+def is_slow(planner: Planner, row: OpenMessage) -> bool:
+    """Whether planning may take long: a step blocks, or the body is large."""
+    return planner.route.blocking or row.body_file is not None
+
+
+def position_of(planner: Planner, row: OpenMessage) -> StepPlace:
+    """The position of a message: its row and its staged step."""
+    stop, route = step_index(row.stage), planner.route
+    return StepPlace(row.row, stop, route.step_name(stop) if route.steps[stop].serial else None)

@@ -1,0 +1,214 @@
+"""Continues the planning of stored messages where it stopped.
+
+A message is planned up to the first staged step: a split, an aggregation, or a step with requests
+(`CompiledRoute.stops`). It is committed there with the stage "KIND:INDEX" of that step. The task of that kind restores
+the message (`message_at_stage`), runs the step, plans the message from the next step on (`Planner.plan_after`), and
+commits both in one transaction (`to_progress`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.decimal_marks import with_marks
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.routing.stored_variables import stored_variables
+from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress
+from esb.engine.store.stages import Stage
+from esb.errors import DecodeError, MessageError
+from esb.message.message import Decoded, Headers, Message, hops_of
+from esb.plugin.interfaces import Codec, HeadedCodec
+
+OWNED_FOLD = "fold-here"
+"""The stage of a message in front of an aggregating step, at the node that owns its key."""
+UNJOINED = "unjoined"
+"""Set in `source.gathered` of a message whose stored body is the array of its group's items."""
+
+_trace = msgspec.msgpack.Decoder(DecisionLog).decode
+
+
+def decisions_of(row: OpenMessage) -> DecisionLog:
+    """The stored decision log of a message."""
+    return _trace(row.trace) if row.trace else DecisionLog()
+
+
+def step_index(stage: str) -> int:
+    """The index of the step that a message of this stage stands in front of."""
+    return int(Stage.parse(stage).detail)
+
+
+def message_at_stage(planner: Planner, row: OpenMessage, data: bytes, json: Codec) -> Message:
+    """A stored message in front of the step of its stage. Raises MessageError when it can no longer be read."""
+    message, begin = message_at_start(planner, row, data, json)
+    return planner.message_before(step_index(row.stage), message, begin, row.answers)
+
+
+def message_at_start(planner: Planner, row: OpenMessage, data: bytes, json: Codec) -> tuple[Message, int]:
+    """A stored message as it was when its planning began, and the index of its first step. Raises MessageError."""
+    message = stored_message(row, data)
+    if row.made == "part":
+        split_at = planner.route.split_index
+        if split_at is None:
+            raise MessageError(f"route {row.route} has no split any more", code="M341", place="split")
+        message, bad = decode_part(planner, message, decisions_of(row), json)
+        if bad is not None:
+            raise bad
+        return message, split_at + 1
+    if row.made == "gathered":
+        decisions = decisions_of(row)
+        stop = find_step(planner, decisions.after)
+        return with_marks(aggregated_message(message, planner.route.steps[stop], json), decisions.marks), stop + 1
+    return message, 0
+
+
+def find_step(planner: Planner, name: str) -> int:
+    """The index of the staged step with this name. Raises MessageError when the route no longer has it."""
+    route = planner.route
+    found = next((stop for stop in route.stops if route.step_name(stop) == name), None)
+    if found is None:
+        raise MessageError(f"route {route.spec.name} has no {name} any more", code="M341", place=name)
+    return found
+
+
+def replan(
+    planner: Planner, row: OpenMessage, data: bytes, json: Codec, listener: PlanListener | None = None
+) -> NewMessage:
+    """Plans a part or an aggregated message again from its first step."""
+    body = NewBody(data=data, size=row.size, media=row.media)
+    decisions = decisions_of(row)
+    if row.made == "part":
+        decisions.errors, decisions.step = (), ""
+        message, bad = decode_part(planner, stored_message(row, data), decisions, json)
+        if bad is not None:
+            return planner.plan_bad_part(message, body, row.parent or "", decisions, row.last, bad)
+        return planner.plan_part(message, body, row.parent or "", decisions, row.last, listener)
+    after = DecisionLog(after=decisions.after, marks=decisions.marks)
+    message, stop = stored_message(row, data), find_step(planner, decisions.after)
+    try:
+        message = with_marks(aggregated_message(message, planner.route.steps[stop], json), decisions.marks)
+    except MessageError as error:
+        return planner.end_with_error(message, body, row.made, after, error)
+    return planner.plan_after(message, body, row.made, stop, after, listener)
+
+
+def to_progress(row: OpenMessage, new: NewMessage) -> Progress:
+    """The progress of a stored message for the commit: its deliveries, or its next stage."""
+    return Progress(
+        message=row, made=new.made_messages, deliveries=new.deliveries, stage=new.stage, state=new.state,
+        reason=new.reason, trace=new.trace, answer=new.answer, keys=new.keys, part_key=new.part_key,
+        config_hash=new.config_hash,
+    )  # fmt: skip
+
+
+def part_variables(decisions: DecisionLog) -> Mapping[str, Any]:
+    """The variables `part.*` of expressions."""
+    assert decisions.part is not None
+    index, count, last, line = decisions.part
+    return {"index": index, "count": count, "last": last, "line": line}
+
+
+def continue_after(
+    planner: Planner, row: OpenMessage, message: Message, stop: int, listener: PlanListener | None = None
+) -> Progress:
+    """Plans a stored message from the step after index `stop`."""
+    body = NewBody(data=message.raw, size=row.size, media=row.media)
+    return to_progress(row, planner.plan_after(message, body, row.made, stop, decisions_of(row), listener))
+
+
+def end_at_stage(planner: Planner, row: OpenMessage, message: Message, error: Exception) -> Progress:
+    """Ends a stored message at its stage because of an error."""
+    body = NewBody(data=message.raw, size=row.size, media=row.media)
+    return to_progress(row, planner.end_with_error(message, body, row.made, decisions_of(row), error))
+
+
+def read_body(row: OpenMessage) -> bytes:
+    """The body of a stored message. A large one is read from its file, so call this in a thread. Raises
+    BodyDamaged."""
+    if row.body is not None:
+        return row.body
+    return b"" if row.body_file is None else row.body_file.read(row.body_sha256)
+
+
+def decode_part(
+    planner: Planner, message: Message, decisions: DecisionLog, json: Codec
+) -> tuple[Message, DecodeError | None]:
+    """A stored part as the steps after the split get it, or the error when it cannot be read."""
+    if decisions.raw_json:
+        format, codec = decisions.format, json
+    else:
+        read = read_step(planner)
+        format, codec = read.format, read.codec
+    try:
+        decoded = codec.decode_part(message.raw)
+    except DecodeError as error:
+        return message, _at_line_of_file(error, decisions) if isinstance(codec, HeadedCodec) else error
+    carried = json.decode(decisions.carry).tree if decisions.carry else {}
+    seen = with_marks(
+        message.with_(body=decoded.tree, memory=decoded.memory, origin=decoded, format=format, codec=codec),
+        decisions.marks,
+    )
+    return seen.with_(part=part_variables(decisions), parent=carried, raw_is_json=decisions.raw_json), None
+
+
+def _at_line_of_file(error: DecodeError, decisions: DecisionLog) -> DecodeError:
+    """The error of a stored row, which stands below its header in line 2, with the row's line in its file."""
+    line = None if decisions.part is None else decisions.part[3]
+    if line is None or error.line != 2 or decisions.raw_json:
+        return error
+    text = re.sub(r"\bline 2\b", f"line {line}", error.errors[0].message, count=1)
+    return DecodeError(text, code=error.code, line=line, place="" if error.place == "line 2" else error.place)
+
+
+def read_step(planner: Planner) -> Any:
+    """The read step before the split, which has the `format` and the `codec` of the parts."""
+    route = planner.route
+    assert route.split_index is not None
+    for step in reversed(route.steps[: route.split_index]):
+        if step.kind == "read":
+            return step.step
+    raise DecodeError("no read before the split defines the format of the parts", code="M219")
+
+
+def aggregated_message(message: Message, step: CompiledStep, json: Codec) -> Message:
+    """An aggregated message as the next steps get it, with its tree. Raises MessageError."""
+    if not message.source.get("gathered", {}).get(UNJOINED):
+        decoded = json.decode(message.raw)
+        return message.with_(body=decoded.tree, origin=decoded, codec=json, format="json")
+    if (error := group_size_error(step, len(message.raw))) is not None:
+        raise error
+    try:
+        items = msgspec.json.decode(message.raw, type=list[msgspec.Raw])
+    except msgspec.DecodeError as fault:
+        raise DecodeError(f"the body must be the JSON array of the group's messages: {fault}") from fault
+    tree = step.step.body([json.decode(bytes(item)).tree for item in items])
+    return message.with_(body=tree, origin=Decoded(tree), codec=json, format="json", changed=True)
+
+
+def group_size_error(step: CompiledStep, size: int) -> MessageError | None:
+    """The error for a group of `size` bytes that is too large for its step."""
+    limit = int(step.fold_members.max_size)
+    text = f"the group has {size} bytes, and max_size is {limit}; raise max_size of the step, then release it"
+    return MessageError(text, code="M345") if size > limit else None
+
+
+def stored_message(row: OpenMessage, data: bytes) -> Message:
+    """A stored message as its route first gets it."""
+    return Message(
+        uid=row.uid,
+        route=row.route,
+        accepted_at=row.accepted_at,
+        body=data,
+        raw=data,
+        headers=Headers(row.headers),
+        source=row.source,
+        media_type=row.media,
+        hops=hops_of(row.headers),
+        caller=row.caller,
+        local=stored_variables(row.source, row.made),
+    )

@@ -1,0 +1,89 @@
+"""Describes rows so that they are recognised after a spreadsheet has written their cells in another way.
+
+Different rows can be alike. Likeness is therefore a reason to park a row, never to drop it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Any, NamedTuple
+
+from esb.engine.staged.store.faulty_files import DIGEST_BYTES, Cell
+
+DESCRIBED_ROWS = 20
+"""The first rows of a file, which are compared cell by cell."""
+
+_MAX_NUMBER_CHARS = 64
+_MAX_CELLS = 1000
+_DECORATION = re.compile(r"""[\s'"=\u2019]""")
+_NUMBER = re.compile(r"([+-]?)[$€£]?([0-9.,]*[0-9])[$€£]?")
+_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}([.,])[0-9]{3}(?:\1[0-9]{3})*")
+_DATE = re.compile(r"(\d{1,4})[-./](\d{1,2})[-./](\d{1,4})(?:[ T](\d\d?):(\d\d)(?::\d\d)?)?")
+_RUNS = ((re.compile(r"[A-Z]+"), "A"), (re.compile(r"[a-z]+"), "a"), (re.compile(r"[0-9]+"), "9"))
+
+
+class Rows(NamedTuple):
+    """The rows of a file: the exact digest and the `likeness_digest` of each, and the cells of the first ones."""
+
+    digests: list[bytes]
+    likenesses: list[bytes]
+    cells: list[list[Cell]]
+
+
+def likeness_digest(values: Any) -> bytes:
+    """A digest of a row that ignores spaces, capitals, leading zeros and the formats of numbers and dates."""
+    return _hash("\x1f".join(map(_meaning, _cell_texts(values))))
+
+
+def describe_cells(values: Any) -> list[Cell]:
+    """The digests of the meaning and of the format of each cell."""
+    return [(_hash(_meaning(text)), _hash(_format(text))) for text in islice(_cell_texts(values), _MAX_CELLS)]
+
+
+def is_reformatted(before: list[Cell], after: list[Cell]) -> bool:
+    """Whether half of the cells are alike, and the others have another format, as 4006381333931 and 4.00638E+12 do.
+    Another value in the same format shows another row."""
+    if len(before) != len(after):
+        return False
+    changed = [(old, new) for old, new in zip(before, after, strict=True) if old[0] != new[0]]
+    return 2 * len(changed) <= len(before) and all(old[1] != new[1] for old, new in changed)
+
+
+def _cell_texts(values: Any) -> Iterator[str]:
+    pending = [values]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, Mapping):
+            pending += [value[name] for name in sorted(value, key=str)]
+        elif isinstance(value, (list, tuple)):
+            pending += value
+        else:
+            yield "" if value is None else str(value)
+
+
+def _meaning(text: str) -> str:
+    if date := _DATE.fullmatch(text.strip()):
+        numbers = [int(number or 0) % 100 for number in date.groups()]
+        return str(sorted(numbers[:3]) + numbers[3:])
+    text = _DECORATION.sub("", text).casefold()
+    if len(text) > _MAX_NUMBER_CHARS or not (number := _NUMBER.fullmatch(text)):
+        return text
+    sign, digits = number.groups()
+    mark = -1 if _THOUSANDS.fullmatch(digits) else max(digits.rfind("."), digits.rfind(","))
+    whole, fraction = (digits, "") if mark < 0 else (digits[:mark], digits[mark + 1 :])
+    return f"{sign.strip('+')}{whole.replace('.', '').replace(',', '').lstrip('0')}.{fraction.rstrip('0')}"
+
+
+def _format(text: str) -> str:
+    if _THOUSANDS.fullmatch(text.lstrip("+-")):
+        return "9.999"  # 1.500 can also be a fraction, and come back as 1.5
+    for run, symbol in _RUNS:
+        text = run.sub(symbol, text)
+    return text
+
+
+def _hash(text: str) -> bytes:
+    return hashlib.blake2b(text.encode(errors="surrogatepass"), digest_size=DIGEST_BYTES).digest()

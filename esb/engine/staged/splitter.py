@@ -1,0 +1,403 @@
+"""The task that finishes the planning of stored messages: it splits messages into parts, and plans released messages
+again."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from contextlib import nullcontext
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.routing.log_extras import about_message
+from esb.engine.routing.planner import Planner
+from esb.engine.staged.bad_parts import TooManyBadParts
+from esb.engine.staged.chunk_writer import ChunkWriter
+from esb.engine.staged.corrected_files import Correction, find_correction
+from esb.engine.staged.part_reader import PartReader
+from esb.engine.staged.quarantine_log import log_quarantined
+from esb.engine.staged.reader_thread import ReaderThread
+from esb.engine.staged.resume import replan, stored_message, to_progress
+from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison
+from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
+from esb.engine.staged.store import faulty_files
+from esb.engine.store.outbox.rows import pack, unpack_values
+from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name
+from esb.engine.store.stages import Stage, stages_of
+from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
+from esb.plugin.interfaces import PlanResult
+
+log = logging.getLogger("esb.routing")
+
+MAX_CONCURRENT = 4
+"""Messages that are planned at the same time."""
+
+ORDER_WAIT_S = 0.2
+"""The longest wait for the message before one of an ordered route. Then the other routes go first."""
+
+PAGE_MESSAGES = 16
+"""Messages that are read from the store at a time."""
+
+UNWRAPPED_ROWS = (
+    None,
+    b"",
+    "rows are rejected. They came encrypted or signed, and are not here: esb quarantine export",
+)
+"""Stands for rejected rows, which a source would write unencrypted beside the encrypted file."""
+
+
+class Splitter:
+    """Continues every open message whose planning is not finished. It commits a chunk of parts at a time, and processes
+    several messages at once, but only one of a route with an ordered target (R14). A message that waits for room at a
+    target does not occupy a slot.
+
+    `has_shared_keys` returns whether other nodes may own the idempotency keys of a route; `request_keys` asks them.
+    """
+
+    def __init__(
+        self, context: StageContext, has_shared_keys: Callable[[str], bool], request_keys: Callable[[], None]
+    ) -> None:
+        self._has_shared_keys = has_shared_keys
+        self._request_keys = request_keys
+        self._context = context
+        self._loop = StageLoop(context.clock, context.planning_wakeup, "staged messages", keeps_delay=True)
+        self._planning_waiters: dict[str, list[asyncio.Future[None]]] = {}
+        self._slots = asyncio.Semaphore(MAX_CONCURRENT)
+        self._running: set[int] = set()
+        self._ended: set[int] = set()
+        self._latest: dict[str, asyncio.Task[Exception | None]] = {}
+        self._overdue: set[str] = set()
+        self._blocked: Counter[str] = Counter()
+        # Threads that only compute take the interpreter lock from each other, and from the store's thread.
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._writer = ChunkWriter(context)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every remaining message waits for room at a target or for the store."""
+        planning = len(self._running) - sum(self._blocked.values())
+        return self._loop.is_idle and not planning
+
+    async def run(self) -> None:
+        """Processes the staged messages, then waits for more. Runs until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            await self._loop.run(partial(self._start_all, tasks))
+
+    async def _start_all(self, tasks: asyncio.TaskGroup) -> None:
+        after = 0
+        passed: set[str] = set()
+        self._latest = {route: task for route, task in self._latest.items() if not task.done()}
+        while True:
+            self._ended.clear()
+            rows = await self._context.store.open_messages(PAGE_MESSAGES, after)
+            if not rows:
+                return
+            after = rows[-1].row
+            for row in rows:
+                if row.row in self._running or row.route in passed:
+                    continue
+                if self._blocked[row.route] or not await self._wait_for_turn(row.route):
+                    passed.add(row.route)
+                    continue
+                await self._slots.acquire()
+                if row.row in self._ended or self._blocked[row.route]:
+                    self._slots.release()
+                    continue
+                self._running.add(row.row)
+                task = tasks.create_task(self._continue_in_slot(row), name=f"planning {row.uid}")
+                if any(planner.route.is_ordered for planner in self._context.current_planners(row.route)):
+                    self._latest[row.route] = task
+
+    async def _wait_for_turn(self, route: str) -> bool:
+        """Waits for the latest message of an ordered route. False when it takes long or has to be tried again; the loop
+        is then woken later."""
+        task = self._latest.get(route)
+        if task is None:
+            return True
+        if not task.done() and route not in self._overdue:
+            await asyncio.wait([task], timeout=ORDER_WAIT_S)
+        if not task.done():
+            self._overdue.add(route)
+        return task.done() and task.result() is None
+
+    async def _continue_in_slot(self, row: OpenMessage) -> Exception | None:
+        """Continues one message, then frees its slot. Returns the error when it must wait for the store."""
+        failure = await self._continue_or_fail(row)
+        self._running.discard(row.row)
+        self._ended.add(row.row)
+        self._slots.release()
+        if row.route in self._overdue:
+            self._overdue.discard(row.route)
+            self._context.planning_wakeup.set()
+        if failure is not None:
+            self._loop.retry(failure)
+        return failure
+
+    async def _continue_or_fail(self, row: OpenMessage) -> Exception | None:
+        """Continues one message. A failure affects only this one. Returns the error when it must wait for the store."""
+        crashes = self._context.count_crashes(row, row.parts_done)
+        try:
+            if is_poison(crashes):
+                return await self._quarantine(row, await self._context.forget_crashes(row, crashes, row.parts_done))
+            if row.body_file is not None:
+                await asyncio.to_thread(row.body_file.check, row.body_sha256)
+            await self._continue(row)
+        except BodyDamaged as error:
+            return await self._quarantine(row, failure_reason(error))
+        except (StoreError, NotReady) as error:
+            return error
+        except OSError as error:
+            # An error of the disk or a limit of the machine is temporary, so the message waits.
+            return StoreError(f"{row.uid}: {describe(error)}")
+        except Exception as error:
+            log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
+            return await self._quarantine(row, failure_reason(error))
+        return None
+
+    def notify(self, uid: str) -> None:
+        """Wakes the callers of `wait_planned` for this message; they check its state again."""
+        for future in self._planning_waiters.pop(uid, ()):
+            if not future.done():
+                future.set_result(None)
+
+    async def _quarantine(self, row: OpenMessage, reason: str) -> StoreError | None:
+        progress = Progress(message=row, state="quarantined", reason=reason, next_index=row.parts_done)
+        try:
+            is_split = Stage.parse(row.stage).kind == "split"
+            planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
+            if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
+                hint = f"{row.parts_done} parts are made already: release it, a new message would make them again"
+                progress = replace(progress, reason=f"{reason}; {hint}")
+            await (self._commit(progress) if planner is None else self._commit_end(planner, progress))
+            self.notify(row.uid)
+        except StoreError as error:
+            return error
+        return None
+
+    async def _continue(self, row: OpenMessage) -> None:
+        planner = await self._context.find_planner(row.route, row.config_hash)
+        if planner is None and self._context.is_stopped(row.route, row.config_hash):
+            return
+        await (self._commit(config_lost(row)) if planner is None else self._continue_at_stage(planner, row))
+        self.notify(row.uid)
+
+    async def _continue_at_stage(self, planner: Planner, row: OpenMessage) -> None:
+        match Stage.parse(row.stage):
+            case Stage("release" | "plan"):
+                with self._context.track(row):
+                    await self._replan(planner, row)
+            case Stage("taken", node):
+                reason, parks = f"duplicate: node {node} has this key already", planner.spec.duplicate == "park"
+                await self._commit(Progress(message=row, state="unmatched" if parks else "dropped", reason=reason))
+            case Stage("conflict", node):
+                reason = f"conflict: node {node} has this key with another body"
+                await self._commit(Progress(message=row, state="quarantined", reason=reason))
+            case _:
+                await self._split(planner, row)
+
+    async def wait_planned(self, uid: str) -> PlanResult:
+        """Waits until the message is fully planned. Returns its state and its rejected parts."""
+        store = self._context.store
+        while True:
+            future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._planning_waiters.setdefault(uid, []).append(future)
+            state = await store.message_state(uid)
+            if state is None or not state.stage:
+                break
+            await future
+        if future in self._planning_waiters.get(uid, ()):
+            self._planning_waiters[uid].remove(future)
+        if state is None:
+            return PlanResult(state="done")
+        rejected = tuple(await store.rejected_parts(uid)) if state.parts else ()
+        if rejected and any(planner.route.unwraps for planner in self._context.current_planners(state.route)):
+            rejected = (UNWRAPPED_ROWS,)
+        final = "open" if state.has_recipients and state.state == "quarantined" else state.state
+        return PlanResult(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
+
+    async def _replan(self, planner: Planner, row: OpenMessage) -> None:
+        """Plans a released message again from its bytes."""
+        new = await self._context.watchdog.run_in_thread(
+            f"route {row.route}", row.size, self._plan_again, planner, row, await self._read_body(row)
+        )
+        await self._commit(to_progress(row, new))
+
+    def _plan_again(self, planner: Planner, row: OpenMessage, data: bytes) -> NewMessage:
+        if row.made in ("part", "gathered"):
+            return replan(planner, row, data, self._context.json)
+        body = NewBody(data=data, size=row.size, media=row.media)
+        return planner.plan(stored_message(row, data), body, may_refuse=False).message
+
+    async def _read_body(self, row: OpenMessage) -> bytes:
+        if row.body is not None:
+            return row.body
+        assert row.body_file is not None
+        return await asyncio.to_thread(row.body_file.read)
+
+    async def _split(self, planner: Planner, row: OpenMessage) -> None:
+        """Splits a message. Each chunk of parts is committed with the number of parts so far, so that a later run
+        continues there."""
+        reader = PartReader(planner, row, self._context.json, self._context.watchdog)
+        with ReaderThread(reader.close) as thread:
+            await self._split_in(thread, reader, planner, row)
+
+    async def _split_in(self, thread: ReaderThread, reader: PartReader, planner: Planner, row: OpenMessage) -> None:
+        done = row.parts_done
+        # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
+        whole = self._holds_shared_keys(planner)
+        try:
+            with self._context.track(row, done):
+                if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
+                    raise fault
+                correction = await find_correction(self._context.store, row, reader, thread)
+        except MessageError as unreadable:
+            await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
+            return
+        last, error = await self._commit_chunks(planner, row, reader, thread, correction)
+        if error is None and not last.next_index:
+            extra = about_message(row, "split.empty")
+            log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
+        file = _describe_file(planner, row, reader, correction, last.next_index)
+        if file is not None and (error is not None or await self._has_bad_parts(last)):
+            file = await thread.run(_with_likenesses, file, reader)
+        await self._commit_end(planner, _end_split(replace(last, file=file), error))
+
+    async def _commit_chunks(
+        self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread, correction: Correction
+    ) -> tuple[Progress, MessageError | None]:
+        """Commits all chunks of parts but the last one, each while the next is planned. Returns the last chunk, and
+        the error that has ended the input."""
+        context, route, done, is_paced = self._context, planner.route, row.parts_done, True
+        # After a crash a chunk is saved before the next one is planned, so that one which causes crashes is found.
+        may_overlap = not context.store.is_before_crash(row.accepted_at)
+        writing: asyncio.Task[None] | None = None
+        try:
+            while True:
+                async with nullcontext() if route.blocking else self._turns[row.route]:
+                    is_paced = is_paced and await context.wait_for_lanes(route.targets)
+                    with context.track(row, done):
+                        made, error, finished = await thread.run(_next_chunk, reader, row, done)
+                    await self._writer.wait_for_store(row.route)
+                await self._end_chunk(writing, planner, row)
+                made = correction.hold_repeats(made, planner.spec.duplicate)
+                chunk = Progress(
+                    message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
+                )
+                if finished or error is not None:
+                    return chunk, error
+                writing = asyncio.create_task(self._commit(replace(chunk, stage=row.stage), planner))
+                done = chunk.next_index
+                if not may_overlap:
+                    await self._end_chunk(writing, planner, row)
+        finally:
+            if writing is not None:
+                await asyncio.gather(writing, return_exceptions=True)
+
+    async def _end_chunk(self, writing: asyncio.Task[None] | None, planner: Planner, row: OpenMessage) -> None:
+        if writing is not None:
+            await writing
+            await self._wait_for_room(planner, row.route)
+
+    def _holds_shared_keys(self, planner: Planner) -> bool:
+        """Whether parts of the route take keys among several nodes before they are gathered."""
+        route = planner.route
+        is_gathered = route.part_once is not None and route.rejoin_index() is not None
+        return is_gathered and self._has_shared_keys(route.spec.name)
+
+    async def _commit_end(self, planner: Planner, last: Progress) -> None:
+        """Commits the end of a split."""
+        if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
+            hint = "release it, do not discard it: other nodes take its parts for duplicates"
+            last = replace(last, reason=f"{last.reason}; {hint}")
+        await self._commit(after_split(planner, last), planner)
+
+    async def _has_bad_parts(self, last: Progress) -> bool:
+        """Whether a part of this last chunk, or of an earlier one, is quarantined."""
+        if any(new.state == "quarantined" for new in last.made):
+            return True
+        has_earlier = last.next_index > len(last.made)
+        return has_earlier and await self._context.store.read(faulty_files.has_bad_parts, last.message.row)
+
+    async def _wait_for_room(self, planner: Planner, route: str) -> None:
+        """Waits while the backlog of a target is full, so that a split makes no more deliveries than its targets may
+        hold. Meanwhile its slot is free for other routes, and no other message of its route is begun."""
+        if self._context.store.admission_error(planner.route.targets) is None:
+            return
+        self._blocked[route] += 1
+        self._slots.release()
+        while self._context.store.admission_error(planner.route.targets) is not None:
+            await self._context.clock.sleep(RETRY_DELAY_S)
+        self._blocked[route] -= 1
+        self._context.planning_wakeup.set()
+        await self._slots.acquire()
+
+    async def _commit(self, progress: Progress, split: Planner | None = None) -> None:
+        """Commits a chunk, and wakes the tasks that continue it. `split` is the planner of its parts."""
+        has_keys = progress.has_part_keys or (progress.part_key is not None and progress.message.stage == "release")
+        if has_keys and self._has_shared_keys(progress.message.route):
+            progress = replace(progress, shares_keys=True)
+        await (self._writer.commit(progress) if split is None else self._writer.commit_parts(split, progress))
+        log_quarantined(progress)
+        if progress.shares_keys:
+            self._request_keys()
+        stages = stages_of(progress.made)
+        if progress.stage != progress.message.stage:  # else the split goes on
+            stages.add(progress.stage)
+            self._context.wake_group_of(progress.message)
+        self._context.wake_for(stages)
+
+
+def _next_chunk(reader: PartReader, row: OpenMessage, done: int) -> tuple[list[NewMessage], MessageError | None, bool]:
+    """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
+    try:
+        return reader.next_chunk()
+    except Exception as error:
+        if not done or isinstance(error, (OSError, StoreError, NotReady)):
+            raise
+        log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
+        return [], MessageError(failure_reason(error)), False
+
+
+def _end_split(last: Progress, error: MessageError | None) -> Progress:
+    """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
+    if error is None:
+        return replace(last, state="split")
+    if isinstance(error, TooManyBadParts):  # the finding lets an operator waive the limit
+        errors = msgspec.to_builtins(error.errors)
+        trace = pack({**unpack_values(last.message.trace), "errors": errors})
+        return replace(last, state="quarantined", reason=describe(error), trace=trace)
+    place = f", stopped at {error.place}" if error.place else ""
+    return replace(last, state="quarantined", reason=f"{counted(last.next_index, 'part')} made{place}: {error}")
+
+
+def _describe_file(
+    planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction, done: int
+) -> SplitFile | None:
+    """The file up to its last stored part. After an error the reader may have read more."""
+    if not reader.has_digests:
+        return None
+    return SplitFile(
+        name=file_name(row.source),
+        digests=bytes(reader.digests[: done * faulty_files.DIGEST_BYTES]),
+        lifetime_s=float(planner.spec.once_for),
+        corrects=correction.corrects,
+        replaced=correction.replaced,
+        resembles=correction.resembles,
+    )
+
+
+def _with_likenesses(file: SplitFile, reader: PartReader) -> SplitFile:
+    """Reads a faulty file again, so that files without a fault do not pay for the likenesses of their rows."""
+    rows = reader.read_rows(len(file.digests) // faulty_files.DIGEST_BYTES)
+    likenesses = b"".join(rows.likenesses)
+    return replace(file, likenesses=likenesses, cells=rows.cells) if len(likenesses) == len(file.digests) else file
+
+
+def after_split(planner: Planner, progress: Progress) -> Progress:
+    """The progress of a message whose parts are all made. It stays open when the route aggregates them again."""
+    stop = planner.route.rejoin_index()
+    return progress if stop is None else replace(progress, state="open", stage=f"parts:{stop}")

@@ -1,0 +1,160 @@
+"""The dependencies and the common operations of the tasks that process staged messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Protocol
+
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.spans import Tracer, ending
+from esb.engine.staged.resume import OWNED_FOLD
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.records import OpenMessage, Progress, StoredDelivery
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
+from esb.engine.store.stages import Stage
+from esb.engine.store.store import Store
+from esb.engine.store.unsaved_messages import SendUnsaved
+from esb.errors import BodyDamaged, NotReady, StoreError, describe
+from esb.plugin.interfaces import Codec
+from esb.plugin.watchdog import Watchdog
+
+_SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
+
+
+class PlannerFinder(Protocol):
+    """Returns the planner of a route in the configuration that accepted a message; None when it can no longer be
+    built."""
+
+    async def __call__(self, route: str, config_hash: str, /) -> Planner | None: ...
+
+
+class StageContext(Struct, frozen=True, kw_only=True):
+    """The dependencies of the tasks that process staged messages.
+
+    `is_stopped`: whether only this machine cannot run a route, so that its messages wait. `current_planners`: the
+    planners that a route's new messages are planned with, of the running configuration and of a canary. `json`: the
+    codec for stored parts and items. `enqueue`: passes new deliveries to their lanes. `wait_for_lanes`: lets
+    the lanes of these targets catch up; False when they are too slow for that. `send_unsaved`: passes deliveries
+    without rows to their lanes, if all of these can send them now. The events wake the tasks:
+    `planning_wakeup` the splitter, `aggregation_wakeup` the aggregator, `request_wakeup` the steps with requests."""
+
+    store: Store
+    clock: Clock
+    find_planner: PlannerFinder
+    is_stopped: Callable[[str, str], bool]
+    current_planners: Callable[[str], Sequence[Planner]]
+    json: Codec
+    enqueue: Callable[[Sequence[StoredDelivery]], None]
+    send_unsaved: SendUnsaved
+    wait_for_lanes: Callable[[Iterable[str]], Awaitable[bool]]
+    planning_wakeup: asyncio.Event
+    aggregation_wakeup: asyncio.Event
+    request_wakeup: asyncio.Event
+    watchdog: Watchdog
+    tracer: Tracer | None = None
+
+    def wake_for(self, stages: Iterable[str]) -> None:
+        """Wakes the tasks that continue messages at these stages."""
+        for stage in stages:
+            match Stage.parse(stage).kind:
+                case "fold" | "fold-here" | "parts":
+                    self.aggregation_wakeup.set()
+                case "remote":
+                    self.request_wakeup.set()
+                case "split" | "release" | "plan" | "taken" | "conflict":
+                    self.planning_wakeup.set()
+                case "" | "key":
+                    pass
+
+    def wake_group_of(self, row: OpenMessage) -> None:
+        """Wakes the aggregator after the progress of a part or a tapped copy: a split message that is aggregated again
+        waits for both."""
+        if row.made == "part":
+            known = [item.route for item in self.current_planners(row.route)]
+            if any(route.config_hash == row.config_hash and route.rejoin_index() is None for route in known):
+                return
+        if row.made in ("part", "tap"):
+            self.aggregation_wakeup.set()
+
+    async def find_planners(
+        self, rows: Sequence[OpenMessage]
+    ) -> tuple[list[tuple[Planner, OpenMessage]], list[Progress]]:
+        """The messages with their planners, and the progress of messages whose configuration can no longer be built.
+        Messages of a stopped route are left out: they wait."""
+        planned: list[tuple[Planner, OpenMessage]] = []
+        lost: list[Progress] = []
+        for row in rows:
+            planner = await self.find_planner(row.route, row.config_hash)
+            if planner is not None:
+                planned.append((planner, row))
+            elif not self.is_stopped(row.route, row.config_hash):
+                lost.append(config_lost(row))
+        return planned, lost
+
+    async def process_staged(
+        self, kind: str, last: int, page_size: int, process: Callable[[Sequence[OpenMessage]], Awaitable[None]]
+    ) -> None:
+        """Reads the messages that wait at a stage, up to the row `last`, and processes them page by page. Messages that
+        arrive meanwhile may come without end; they are left for the next run."""
+        after = 0
+        while after < last and (
+            rows := await self.store.read(engine_queries.read_staged, kind, page_size, after, self.store.bodies.file)
+        ):
+            after = rows[-1].row
+            await process(rows)
+
+    def track(self, row: OpenMessage, parts_done: int = 0) -> AbstractContextManager[None]:
+        """Records in the journal that this message is being planned, and how far it has come. After a crash the next
+        start knows the suspect; a message that advanced between two crashes is not to blame."""
+        block = self.store.inflight.track("claim", work_id(row, parts_done))
+        return block if self.tracer is None else _in_span(block, self.tracer, row)
+
+    def count_crashes(self, row: OpenMessage, parts_done: int = 0) -> int:
+        """How often the process crashed while this message was being planned."""
+        return self.store.count_crashes("claim", work_id(row, parts_done))
+
+    async def forget_crashes(self, row: OpenMessage, crashes: int, parts_done: int = 0) -> str:
+        """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
+        await self.store.forget_crashes(work_id(row, parts_done))
+        return f"poison: the process died {crashes} times while this message was planned"
+
+
+@contextmanager
+def _in_span(block: InflightBlock, tracer: Tracer, row: OpenMessage) -> Iterator[None]:
+    name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
+    attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
+    with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
+        yield
+
+
+def is_poison(crashes: int) -> bool:
+    """Whether a message has caused so many crashes that it is not planned again."""
+    return crashes >= MAX_CRASHES
+
+
+def is_temporary(error: Exception) -> bool:
+    """Whether an error is one of the store, the disk or a schema registry that may pass, so that the message waits."""
+    return isinstance(error, (StoreError, OSError, NotReady)) and not isinstance(error, BodyDamaged)
+
+
+def failure_reason(error: Exception) -> str:
+    """Why a message is quarantined whose planning raised an unexpected error."""
+    if isinstance(error, BodyDamaged):
+        return f"{error.code} {error}"
+    return f"planning the message failed: {type(error).__name__}: {describe(error)}"
+
+
+def config_lost(row: OpenMessage) -> Progress:
+    """The progress of a message whose configuration can no longer be built: it needs attention."""
+    reason = f"no-table: route {row.route} of configuration {row.config_hash[:12]} cannot be loaded any more"
+    return Progress(message=row, state="unmatched", reason=reason)
+
+
+def work_id(row: OpenMessage, parts_done: int) -> str:
+    """The journal's id of a message that is being planned, with the number of parts so far."""
+    return f"{row.stage}:{row.uid}:{parts_done}"

@@ -1,0 +1,71 @@
+"""Planning that goes on after the commit: splitting, aggregating, and steps that ask other systems."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from esb.config.model import ReplySpec
+from esb.engine.cluster import Cluster
+from esb.engine.routing.reply_correlation import PendingReplies
+from esb.engine.staged.aggregator import Aggregator
+from esb.engine.staged.request_reply import RequestReply
+from esb.engine.staged.splitter import Splitter
+from esb.engine.staged.stage_context import StageContext
+from esb.engine.store.records import NewMessage
+from esb.engine.store.stages import stages_of
+from esb.engine.tasks import Tasks
+from esb.features.canary.canary_slot import CanarySlot
+from esb.plugin.interfaces import PlanResult
+
+
+class StagedWork:
+    """The tasks that process staged messages. `recheck` is set after a change that may concern messages at any stage,
+    such as a reload or the action of an operator."""
+
+    def __init__(
+        self,
+        context: StageContext,
+        pending_replies: PendingReplies,
+        replies: Mapping[str, ReplySpec],
+        canary: CanarySlot,
+        cluster: Cluster,
+        recheck: asyncio.Event,
+    ) -> None:
+        self._context = context
+        self._recheck = recheck
+        self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
+        notify = self.splitter.notify
+        self.request_reply = RequestReply(context, notify, canary.on_answered, pending_replies, replies)
+        self.aggregator = Aggregator(
+            context, canary.config_hashes, cluster.node.owns_state, notify, canary.on_answered,
+            cluster.node.delivery_to_key_owner,
+        )  # fmt: skip
+
+    def start(self, tasks: Tasks) -> None:
+        """Starts all of them."""
+        tasks.start(self.splitter.run(), name="splitter")
+        tasks.start(self.aggregator.run(), name="aggregator")
+        tasks.start(self.request_reply.run(), name="request and reply")
+        tasks.start(self._wake_all_on_recheck(), name="recheck of staged messages")
+
+    async def _wake_all_on_recheck(self) -> None:
+        context = self._context
+        while await self._recheck.wait():
+            self._recheck.clear()
+            for wakeup in (context.planning_wakeup, context.aggregation_wakeup, context.request_wakeup):
+                wakeup.set()
+
+    def on_staged(self, message: NewMessage) -> None:
+        """Wakes the tasks that continue a message which has just been stored."""
+        self._context.wake_for(stages_of([message]))
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every staged message waits for something from outside."""
+        tasks = (self.splitter, self.aggregator, self.request_reply)
+        return not self._recheck.is_set() and all(task.is_idle for task in tasks)
+
+    async def wait_planned(self, uid: str) -> PlanResult:
+        """Returns when the planning of a message has ended."""
+        return await self.splitter.wait_planned(uid)

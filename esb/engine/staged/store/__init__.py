@@ -1,0 +1,1 @@
+"""The transactions and queries of staged work."""

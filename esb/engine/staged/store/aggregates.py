@@ -1,0 +1,299 @@
+"""The state of stateful steps: aggregation groups and their items. The groups, the states of the messages and the
+aggregated messages are written in one transaction."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from esb.engine.staged.store.continuation import commit_progress, draft_parts
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox import idempotency, ordering
+from esb.engine.store.outbox.engine_queries import read_staged
+from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import NewMessage, OpenMessage, Progress, StoredDelivery
+from esb.engine.store.sqlite.body_file import BodyFile
+
+MAX_LOST_PARTS = 1000
+"""Parts that never reached their group and are reported one by one."""
+
+_READ_GROUP = "SELECT route, step, key, version, round, value, due, held, since, table_hash, about FROM state"
+_FIND = f"{_READ_GROUP} WHERE route = ? AND step = ? AND key = ? AND version = ? ORDER BY round DESC LIMIT 1"
+_READ_DUE = f"{_READ_GROUP} WHERE due IS NOT NULL AND due <= ? ORDER BY due LIMIT ?"
+_NEXT = "SELECT min(due) FROM state WHERE due IS NOT NULL"
+_ITEMS = """SELECT round, step, place, message, value FROM item WHERE round = ? AND step = ?
+AND place <= coalesce(?, place) ORDER BY place, message LIMIT ?"""
+_VALUES = "SELECT place, message, value FROM item WHERE round = ? AND step = ? AND value IS NOT NULL"
+_SAVE_GROUP = """INSERT OR REPLACE INTO state (route, step, key, version, round, value, due, held, since,
+table_hash, about) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+_READ_OPEN = """SELECT route, step, count(*), sum(held), min(since), min(due) FROM state
+WHERE held > 0 GROUP BY route, step
+ORDER BY route, step"""
+_UNPLANNED_PART = "SELECT 1 FROM message m INDEXED BY message_staged WHERE m.stage <> '' AND m.parent = ? LIMIT 1"
+_PASSED = "SELECT 1 FROM message WHERE parent = ? AND made = 'part' AND state IN ('open', 'done') LIMIT 1"
+_LOST = """SELECT part, state, reason, trace FROM message WHERE parent = ? AND made = 'part'
+AND state IN ('quarantined', 'unmatched', 'dropped', 'dead', 'expired') ORDER BY part LIMIT ?"""
+
+
+class GroupKey(NamedTuple):
+    """Identifies an aggregation group: a step of a route (by its name in the store), the key, and the version of the
+    state."""
+
+    route: str
+    step: str
+    key: str
+    version: int
+
+
+class AggregationGroup(Struct, frozen=True, kw_only=True):
+    """One aggregation group as it is stored. `number` is the row of the message that began it. `state` is the step's
+    packed state (None: nothing, and the row is deleted). `held` is the amount that it holds, `since` the start of that.
+    `about` has the values that the aggregated message inherits."""
+
+    name: GroupKey
+    number: int
+    state: bytes | None = None
+    due: float | None = None
+    held: int = 0
+    since: float | None = None
+    config_hash: str = ""
+    about: bytes = b""
+
+
+class GroupItem(Struct, frozen=True, kw_only=True):
+    """An item of a group: the `value` of a message that was absorbed, or a message that waits (None)."""
+
+    number: int
+    step: str
+    place: int
+    message: int
+    value: bytes | None = None
+
+
+class AggregationCommit(Struct, frozen=True, kw_only=True):
+    """The changes of one transaction. `progress` has the progress of each message, in order. `made` are the messages
+    made of groups, each with the row of the last message that it was made of. `groups` are saved; `emptied` ones lose
+    all items, `items` are added and `removed_items` deleted."""
+
+    progress: Sequence[Progress] = ()
+    made: Sequence[tuple[int, NewMessage]] = ()
+    groups: Sequence[AggregationGroup] = ()
+    emptied: Sequence[AggregationGroup] = ()
+    items: Sequence[GroupItem] = ()
+    removed_items: Sequence[GroupItem] = ()
+
+
+class OpenGroups(Struct, frozen=True, kw_only=True):
+    """How many groups of a step hold something: how much, since when, and when the next one ends by itself (None: only
+    by a message)."""
+
+    route: str
+    step: str
+    rounds: int
+    held: int
+    since: float
+    due: float | None
+
+
+class LostPart(Struct, frozen=True):
+    """A part that never reached its group: its number, its line in the whole input, how it ended and why."""
+
+    part: int
+    line: int | None
+    state: str
+    reason: str
+
+
+def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDelivery]:
+    """Writes the whole change or nothing; returns the deliveries that are due."""
+    due = commit_progress(transaction, change.progress) if change.progress else []
+    for parent, new in change.made:
+        due += _add_message(transaction, parent, new)
+    for group in change.emptied:
+        transaction.db.execute("DELETE FROM item WHERE round = ? AND step = ?", (group.number, group.name.step))
+    transaction.db.executemany(
+        "DELETE FROM item WHERE round = ? AND step = ? AND place = ? AND message = ?",
+        [(item.number, item.step, item.place, item.message) for item in change.removed_items],
+    )
+    transaction.db.executemany(
+        "INSERT INTO item (round, step, place, message, value) VALUES (?, ?, ?, ?, ?)",
+        [(item.number, item.step, item.place, item.message, item.value) for item in change.items],
+    )
+    for group in change.groups:
+        _save_group(transaction.db, group)
+    return due
+
+
+def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list[StoredDelivery]:
+    """Inserts a message made of others, with its deliveries and the messages it hands on."""
+    found = transaction.db.execute("SELECT root FROM message WHERE id = ?", (parent,)).fetchone()
+    chunk = draft_parts([new], parent, None if found is None else found[0], transaction.numbers, transaction.now)
+    idempotency.register_handovers(transaction, [chunk])
+    ordering.assign_places(transaction.db, [chunk])
+    transaction.insert([chunk])
+    return chunk.rows
+
+
+def _save_group(db: sqlite3.Connection, group: AggregationGroup) -> None:
+    name = group.name
+    if group.state is None:
+        given = (name.route, name.step, index_of(db, name.key), group.number)
+        db.execute("DELETE FROM state WHERE route = ? AND step = ? AND key = ? AND round = ?", given)
+        return
+    row = (*name, group.number, group.state, group.due, group.held, group.since, group.config_hash, group.about)
+    db.execute(_SAVE_GROUP, row)
+
+
+def _as_stored(db: sqlite3.Connection, name: GroupKey) -> tuple[str, str, str, int]:
+    return name.route, name.step, index_of(db, name.key), name.version
+
+
+def read_groups(db: sqlite3.Connection, names: Sequence[GroupKey]) -> dict[GroupKey, AggregationGroup]:
+    """The groups of these keys, where there are any."""
+    found = (db.execute(_FIND, _as_stored(db, name)).fetchone() for name in names)
+    return {group.name: group for group in (_group(row) for row in found if row is not None)}
+
+
+def read_due_groups(db: sqlite3.Connection, now: float, limit: int, size: int) -> list[AggregationGroup]:
+    """Groups whose time has come, in that order: `size` bytes of items at most, or one larger group."""
+    found: list[AggregationGroup] = []
+    for group in map(_group, db.execute(_READ_DUE, (now, limit)).fetchall()):
+        size -= read_size(db, group)
+        if found and size < 0:
+            break
+        found.append(group)
+    return found
+
+
+def next_due_time(db: sqlite3.Connection) -> float | None:
+    """The next due time of a group."""
+    found: float | None = db.execute(_NEXT).fetchone()[0]
+    return found
+
+
+def _group(row: tuple[object, ...]) -> AggregationGroup:
+    route, step, key, version, number, state, due, held, since, config_hash, about = row
+    return AggregationGroup(
+        name=GroupKey(route, step, key, version),  # type: ignore[arg-type]
+        number=number,  # type: ignore[arg-type]
+        state=state,  # type: ignore[arg-type]
+        due=due,  # type: ignore[arg-type]
+        held=held,  # type: ignore[arg-type]
+        since=since,  # type: ignore[arg-type]
+        config_hash=config_hash,  # type: ignore[arg-type]
+        about=about or b"",  # type: ignore[arg-type]
+    )
+
+
+def read_items(
+    db: sqlite3.Connection, group: AggregationGroup, until: int | None = None, limit: int = -1
+) -> list[GroupItem]:
+    """The items of a group, in order; up to a place where one is given."""
+    rows = db.execute(_ITEMS, (group.number, group.name.step, until, limit))
+    return [GroupItem(number=row[0], step=row[1], place=row[2], message=row[3], value=row[4]) for row in rows]
+
+
+def read_last_item(db: sqlite3.Connection, group: AggregationGroup) -> list[GroupItem]:
+    """The last item of a group, if it has any."""
+    rows = db.execute(f"{_VALUES} ORDER BY place DESC, message DESC LIMIT 1", (group.number, group.name.step))
+    return [
+        GroupItem(number=group.number, step=group.name.step, place=row[0], message=row[1], value=row[2]) for row in rows
+    ]
+
+
+def read_values(
+    db: sqlite3.Connection, group: AggregationGroup, after: tuple[int, int], size: int
+) -> list[tuple[int, int, bytes]]:
+    """Place, message and value of the next items of a group: `size` bytes and one item at most."""
+    query = f"{_VALUES} AND (place, message) > (?, ?) ORDER BY place, message"
+    found = []
+    with closing(db.execute(query, (group.number, group.name.step, *after))) as rows:
+        while size > 0 and (row := rows.fetchone()) is not None:
+            found.append(row)
+            size -= len(row[2])
+    return found
+
+
+def read_size(db: sqlite3.Connection, group: AggregationGroup) -> int:
+    """The bytes of a group's items."""
+    query = "SELECT total(length(value)) FROM item WHERE round = ? AND step = ?"
+    return int(db.execute(query, (group.number, group.name.step)).fetchone()[0])
+
+
+def read_stateful_steps(db: sqlite3.Connection) -> list[tuple[str, str, int]]:
+    """Route, step and version of all groups."""
+    return db.execute("SELECT DISTINCT route, step, version FROM state WHERE version > 0").fetchall()
+
+
+def read_group_keys(db: sqlite3.Connection) -> list[GroupKey]:
+    """The keys of all groups."""
+    found = db.execute("SELECT DISTINCT route, step, key, version FROM state WHERE version > 0")
+    return [GroupKey(*row) for row in found]
+
+
+def has_awaited(db: sqlite3.Connection) -> bool:
+    """Whether messages from other nodes are still to enter their groups."""
+    query = "SELECT 1 FROM message WHERE stage <> '' AND stage GLOB 'fold-here*' LIMIT 1"
+    return db.execute(query).fetchone() is not None
+
+
+def end_groups(transaction: Transaction, keys: Sequence[GroupKey]) -> None:
+    """Makes these groups due now, whatever they wait for."""
+    query = """UPDATE state SET due = ? WHERE route = ? AND step = ? AND key = ? AND version = ?
+    AND (due IS NULL OR due > ?)"""
+    transaction.db.executemany(
+        query, [(transaction.now, *_as_stored(transaction.db, name), transaction.now) for name in keys]
+    )
+
+
+def end_step_groups(transaction: Transaction, route: str, step: str, version: int, limit: int) -> int:
+    """Makes the groups of a step due now, whatever they wait for; returns how many."""
+    query = """UPDATE state SET due = ? WHERE (route, step, key, round) IN (SELECT route, step, key, round FROM state
+    WHERE route = ? AND step = ? AND version = ? AND (due IS NULL OR due > ?) LIMIT ?)"""
+    return transaction.db.execute(query, (transaction.now, route, step, version, transaction.now, limit)).rowcount
+
+
+def read_split_messages(
+    db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]
+) -> tuple[int | None, list[OpenMessage]]:
+    """Split messages that wait for their parts and have none left to plan; and the row after which to go on reading
+    (None: that were all)."""
+    found = read_staged(db, "parts", limit, after, file)
+    ready = [row for row in found if db.execute(_UNPLANNED_PART, (row.row,)).fetchone() is None]
+    return (found[-1].row if len(found) == limit else None), ready
+
+
+def find_planned(db: sqlite3.Connection, uids: Sequence[str]) -> set[str]:
+    """The uids of the given messages that are fully planned or pruned."""
+    query = "SELECT 1 FROM message WHERE uid = ? AND stage <> ''"
+    return {uid for uid in uids if db.execute(query, (uid,)).fetchone() is None}
+
+
+def has_passed_parts(db: sqlite3.Connection, whole: int) -> bool:
+    """Whether a part of this message went on without its group."""
+    return db.execute(_PASSED, (whole,)).fetchone() is not None
+
+
+def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, list[LostPart]]:
+    """Why a split message ended early ("" when it did not), and its parts that ended on their way."""
+    reason = db.execute("SELECT reason FROM message WHERE id = ?", (whole,)).fetchone()
+    found = [
+        LostPart(part, (unpack_values(trace).get("part") or (None,) * 4)[3], state, why)
+        for part, state, why, trace in db.execute(_LOST, (whole, MAX_LOST_PARTS))
+    ]
+    return "" if reason is None else reason[0], found
+
+
+def read_open_groups(db: sqlite3.Connection) -> list[OpenGroups]:
+    """Open groups by route and step, for the admin API; empty in a store last written by an older esb."""
+    if db.execute("SELECT 1 FROM pragma_table_info('state') WHERE name = 'held'").fetchone() is None:
+        return []
+    return [
+        OpenGroups(route=row[0], step=row[1], rounds=row[2], held=row[3], since=row[4], due=row[5])
+        for row in db.execute(_READ_OPEN)
+    ]

@@ -1,0 +1,223 @@
+"""Planning after the commit: chunks of parts with their parent's position, and messages that are planned again."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.staged.store import faulty_files, final_answers, part_keys
+from esb.engine.store.outbox import idempotency, ordering, repairs, unsaved_counts
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import (
+    END_SEVERITY,
+    HELD_STATES,
+    STATE_BY_SEVERITY,
+    Draft,
+    RowNumbers,
+    add_deliveries,
+    add_messages,
+    fingerprint,
+    keyed_rows,
+    pack,
+    unpack_keys,
+)
+from esb.engine.store.outbox.transaction import Transaction, delete_keyed
+from esb.engine.store.records import NewBody, NewMessage, Progress, StoredDelivery
+from esb.engine.store.sqlite import body_table
+from esb.errors import StoreError, counted
+
+_PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
+{body_table.content()}, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+WHERE m.id IN (SELECT value FROM json_each(?))"""
+_ASKED = "SELECT message, state FROM delivery WHERE message IN (SELECT value FROM json_each(?)) AND ended_at IS NULL"
+_UPDATE = """UPDATE message SET stage = ?, state = ?, reason = ?, parts = ?, trace = ?, open = ?, worst = ?,
+fingerprint = ?, closed_at = ? WHERE id = ?"""
+
+_ids = msgspec.json.Encoder().encode
+
+
+class Parent(NamedTuple):
+    """A stored message that goes on."""
+
+    parts: int
+    stage: str
+    state: str
+    root: int | None
+    body: int
+    size: int
+    media: str
+    data: bytes | None
+    file: str | None
+    trace: bytes | None
+
+
+class Chunk(NamedTuple):
+    """The new rows of a message, how many of its deliveries are `left`, and the end of the `worst`."""
+
+    progress: Progress
+    parent: Parent
+    draft: Draft
+    left: int
+    worst: int
+
+
+def draft_parts(made: Sequence[NewMessage], parent: int, root: int | None, numbers: RowNumbers, now: float) -> Draft:
+    """The rows of one chunk of parts."""
+    chunk = Draft(None, None)
+    add_messages(chunk, made, numbers, now, parent=parent, root=root or parent)
+    return chunk
+
+
+def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int, Draft]:
+    """The rows of a chunk by the row of its message, if the store can change nothing of its parts. They are built
+    before the transaction, because a split waits for the store's thread."""
+    message = progress.message
+    if message.made != "source" or not message.stage.startswith("split:") or progress.has_part_keys:
+        return {}
+    return {message.row: draft_parts(progress.made, message.row, None, numbers, now)}
+
+
+def commit_progress(
+    transaction: Transaction, changes: Sequence[Progress], drafted: dict[int, Draft] | None = None
+) -> list[StoredDelivery]:
+    """Writes a chunk for each message: its new rows and its position, or neither. Returns the deliveries that are due.
+    Drafts are removed from `drafted`: a transaction that is repeated needs new ones.
+
+    Raises StoreError when a message is at another position, so that no part is made twice.
+    """
+    found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
+    parents = {row[0]: Parent(*row[1:]) for row in found}
+    request_states: dict[int, list[str]] = {}
+    remote = [progress.message.row for progress in changes if progress.message.stage.startswith("remote:")]
+    for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
+        request_states.setdefault(row, []).append(state)
+    chunks = []
+    for item in changes:
+        row = item.message.row
+        draft = drafted.pop(row, None) if drafted else None
+        chunks.append(_chunk(transaction, item, parents.get(row), request_states.get(row, []), draft))
+    drafts = [chunk.draft for chunk in chunks]
+    notes = idempotency.register_handovers(transaction, drafts)
+    ordering.assign_places(transaction.db, drafts)
+    transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})
+    transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
+    for progress in changes:
+        part_keys.follow_broken_split(transaction, progress)
+        if progress.delivered:
+            unsaved_counts.count_unsaved(transaction, progress.delivered)
+        if progress.file is not None:
+            faulty_files.save_file(transaction, progress, progress.file)
+    return [row for draft in drafts for row in draft.rows]
+
+
+def _chunk(
+    transaction: Transaction, progress: Progress, parent: Parent | None, before: list[str], draft: Draft | None
+) -> Chunk:
+    """The rows that a message has made, and its state together with the deliveries that it had `before`."""
+    message = progress.message
+    if parent is None:
+        raise StoreError(f"message {message.uid} does not exist any more")
+    _check_position(progress, parent)
+    progress = part_keys.apply_part_keys(transaction, progress)
+    if message.stage == "release":
+        _save_new_plan(transaction.db, progress)
+        progress, before = _skip_planned(transaction.db, progress)
+        # It makes its requests again, by another configuration; finished ones with a kept answer are not repeated.
+        final_answers.forget_answers(transaction.db, message.row)
+    draft = draft or draft_parts(progress.made, message.row, parent.root, transaction.numbers, transaction.now)
+    left = sum(1 for name in before if name in WAITING_STATES) + (1 if progress.stage or progress.stays_open else 0)
+    worst = gravest = max((END_SEVERITY[name] for name in before if name in END_SEVERITY), default=0)
+    if progress.deliveries:
+        shared = NewBody(data=parent.data, file=parent.file, size=parent.size, media=parent.media)
+        waiting, worst = add_deliveries(
+            draft, message, progress.deliveries, message.row, parent.body, shared, transaction.numbers, transaction.now
+        )
+        left, worst = left + waiting, max(worst, gravest)
+        alone = len(progress.deliveries) == 1 and not progress.stage and not before
+        _mark_only_delivery(draft, message.row, alone=alone)
+    return Chunk(progress, parent, draft, left, worst)
+
+
+def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, str]) -> tuple[Any, ...]:
+    """The new values of a message's row; counts its end in the accounting."""
+    progress, parent, _, left, worst = chunk
+    message = progress.message
+    after: str = progress.state
+    if after == "open" and not left:
+        after = STATE_BY_SEVERITY[worst]
+    reason = progress.reason or notes.get(message.row, "")
+    if progress.has_part_keys and after == "split":
+        reason = part_keys.describe_unstored(transaction, message.row, progress.next_index, "duplicates")
+    elif not progress.keeps_all_parts and after == "split":
+        reason = part_keys.describe_unstored(transaction, message.row, progress.next_index, "delivered and not kept")
+    mark = fingerprint(reason) if progress.state in HELD_STATES else None
+    made = max(parent.parts, progress.next_index)
+    repairs.count_repairs(transaction.entries, message.route, message.accepted_at, progress.trace, parent.trace or b"")
+    trace = parent.trace if progress.trace is None else progress.trace or None
+    closed = None if after == "open" else transaction.now
+    if after != "open":
+        transaction.entries.add_message(message.route, message.accepted_at, after)
+    over = not progress.stage and (parent.root is not None or progress.state != "open")
+    if progress.answer is not None or over:
+        transaction.reply_notices.append((message.row, progress.answer, ""))
+    return progress.stage, after, reason, made, trace, left, worst, mark, closed, message.row
+
+
+def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
+    """Saves the business keys of a message that is planned again, and the configuration that its stage belongs to."""
+    row = progress.message.row
+    if progress.stage and progress.config_hash:
+        db.execute("UPDATE message SET table_hash = ? WHERE id = ?", (progress.config_hash, row))
+    if progress.keys:
+        before = unpack_keys(db.execute("SELECT keys FROM message WHERE id = ?", (row,)).fetchone()[0])
+        delete_keyed(db, keyed_rows(before, row))
+        db.executemany(
+            "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)", keyed_rows(progress.keys, row)
+        )
+        db.execute("UPDATE message SET keys = ? WHERE id = ?", (pack(progress.keys), row))
+
+
+def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress, list[str]]:
+    """The deliveries of a replanned message that are new, and the states of its earlier ones. A target that has the
+    message, or will get it, gets no second one."""
+    rows = db.execute("SELECT target, nr, state FROM delivery WHERE message = ?", (progress.message.row,)).fetchall()
+    known = {(target, nr) for target, nr, _ in rows}
+    uids = msgspec.json.encode([item.uid for item in progress.made])
+    query = "SELECT uid FROM message WHERE uid IN (SELECT value FROM json_each(?))"
+    handed = {uid for (uid,) in db.execute(query, (uids,))}
+    remaining = replace(
+        progress,
+        deliveries=[item for item in progress.deliveries if (item.target, item.nr) not in known],
+        made=[item for item in progress.made if item.uid not in handed],
+    )
+    return remaining, [state for _, _, state in rows]
+
+
+def _check_position(progress: Progress, parent: Parent) -> None:
+    message = progress.message
+    parts = [new.made for new in progress.made].count("part") + len(progress.delivered)
+    is_elsewhere = parts and progress.next_index - parts != parent.parts
+    if parent.state != "open" or parent.stage != message.stage or is_elsewhere:
+        place = f"{counted(parent.parts, 'part')} made, {parent.state} {parent.stage or 'planned'}"
+        raise StoreError(f"message {message.uid} is in another state: {place}")
+
+
+def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
+    """Marks a delivery as its message's only one, by the plan and not by the message as it was."""
+    for delivery in chunk.rows:
+        if delivery.message == row:
+            delivery.is_only = alone and delivery.order_key is None
+
+
+def plan_again(db: sqlite3.Connection, row: int) -> Any:
+    """Resets a message that ended in planning, so that it is planned anew."""
+    return db.execute(
+        "UPDATE message SET state = 'open', stage = 'release', reason = '', worst = 0, fingerprint = NULL,"
+        " closed_at = NULL, open = 1 + (SELECT count(*) FROM delivery WHERE message = message.id"
+        " AND state IN ('due', 'parked', 'forwarded')) WHERE id = ?",
+        (row,),
+    )

@@ -1,0 +1,212 @@
+"""Remembers the rows of files that had a fault, so that the corrected file is recognised when it arrives."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.staged.store.part_keys import change_held
+from esb.engine.store.encryption.key_names import scope_forms, stored_name
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import OpenMessage, Progress, SplitFile
+
+DIGEST_BYTES = 8
+"""Length of the digest of one row."""
+MAX_COMPARED_FILES = 8
+"""Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the newest
+of its folder, the same name first."""
+Cell = tuple[bytes, bytes]
+"""The digests of the meaning and of the format of a cell."""
+
+_BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND made = 'part' AND +state = 'quarantined'
+AND NOT {HAS_RECIPIENTS} ORDER BY part"""
+# The key begins with the digest of the first good row, and ends with the name of the file.
+# `sha256` has the line and reason of the first bad row.
+_SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, answer_body, expires) VALUES (?, ?, ?, ?, ?, ?)"
+_OF_ORIGIN = "scope IN (SELECT value FROM json_each(?2))"
+_KEY = opened("l.key")
+_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND l.key > j.value || '/'
+AND l.key < j.value || '0' WHERE l.expires > ?3 ORDER BY l.expires DESC LIMIT ?4"""
+_SEALED_BY_ROW = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+AND substr({_KEY}, 1, {2 * DIGEST_BYTES}) IN (SELECT value FROM json_each(?1)) ORDER BY expires DESC LIMIT ?4"""
+"""Sealed keys have no ranges. This decrypts each key once, not once for each row of the file."""
+_BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) AND {_OF_ORIGIN} AND expires > ?3
+ORDER BY expires DESC LIMIT ?4"""
+_BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+ORDER BY substr({_KEY}, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
+_HAS_RELEASED = """SELECT 1 FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ? AND m.made = 'part'
+AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
+_READ = f"SELECT answer_body FROM ledger WHERE message = ? AND {IS_KEY}"
+_REWRITE = f"UPDATE ledger SET answer_body = ? WHERE message = ? AND {IS_KEY}"
+_HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
+AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
+
+
+class FaultyFile(Struct, frozen=True):
+    """A file with bad rows, or one whose split ended early (`is_cut_off`)."""
+
+    uid: str
+    row: int
+    name: str
+    digests: bytes
+    bad: dict[int, int]
+    """The row in the store of each bad part, by its number."""
+    is_cut_off: bool
+    handled: frozenset[int] = frozenset()
+    """The bad rows, and the file's own row, that were corrected since then."""
+    earlier: dict[int, int] = {}
+    """For a returned row that is still bad: the row that it was meant to correct."""
+    likenesses: bytes = b""
+    """See `SplitFile`."""
+    cells: Sequence[list[Cell]] = ()
+    """See `SplitFile`."""
+    is_parked: bool = False
+    """Its rows were parked, not sent."""
+    resembled_by: str = ""
+    """The uid of the last file that was parked because of this one."""
+    is_decided: bool = False
+    """An operator has released one of its rows."""
+
+
+def split_digests(digests: bytes) -> list[bytes]:
+    """The digest of each row."""
+    return [digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES)]
+
+
+def origin_of(message: OpenMessage) -> str:
+    """The route and the folder of a file. A file in another folder is of another sender, and corrects nothing."""
+    return f"{message.route}:{Path(str(message.source.get('path', '/'))).absolute().parent}"
+
+
+def _letters(text: bytes) -> bytes:
+    """The ASCII letters and digits of a text: they are the same in any encoding and quoting."""
+    return re.sub(rb"[^A-Za-z0-9]", b"", text)
+
+
+def _returned_text(reason: str, trace: bytes) -> bytes:
+    """The line and the reason that stand behind a row when it is returned to its sender."""
+    line = unpack_values(trace)["part"][3] or ""
+    return _letters(f"{line}{reason[:100]}".encode("ascii", "replace").partition(b"?")[0])
+
+
+def _entry_name(name: str) -> str:
+    """The ledger's name for an origin or a message. It differs from the uid, whose entries get the sender's reply."""
+    return f"faulty:{name}"
+
+
+def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
+    """Parks the quarantined messages that this file corrects, and remembers the file if it has faults itself."""
+    db, message = transaction.db, progress.message
+    for row in file.replaced:
+        change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
+    bad = {row[0]: row[1] for row in db.execute(_BAD, (message.row,))}
+    earlier: dict[int, int] = {}
+    if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
+        earlier = {bad[part]: row for part, row in enumerate(original.bad.values(), 1) if part in bad}
+    if not (file.corrects and bad):
+        _save_handled(db, list(set(file.replaced).difference(earlier.values())))
+    if file.corrects:
+        db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (_entry_name(file.corrects),))
+    if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
+        _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
+    is_cut_off = progress.state == "quarantined"
+    if not file.digests or not (bad or is_cut_off):
+        return
+    if is_cut_off and (own := read_file(db, message.uid)) is not None:  # it was released, and broke off again
+        longer = msgspec.structs.replace(own, digests=file.digests, likenesses=file.likenesses, cells=file.cells)
+        _update(db, msgspec.structs.replace(longer, bad=own.bad | bad, handled=own.handled - {message.row}))
+        return
+    scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
+    expires = transaction.now + file.lifetime_s
+    first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
+    faulty = FaultyFile(
+        message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier,
+        likenesses=file.likenesses, cells=file.cells, is_parked=bool(file.resembles),
+    )  # fmt: skip
+    returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
+    name = stored_name(db, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}"))
+    db.execute(_SAVE, (*name, returned, entry, pack(faulty), expires))
+
+
+def _key_ending(name: str) -> str:
+    return f"/{name.casefold().encode(errors='replace').hex()}"
+
+
+def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
+    db.execute(_REWRITE, (pack(file), _entry_name(file.uid)))
+
+
+def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
+    """Whether a part of this message is quarantined."""
+    return db.execute(f"{_BAD} LIMIT 1", (row,)).fetchone() is not None
+
+
+def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
+    """The faulty file that has these bad rows."""
+    query = "SELECT p.uid FROM message m JOIN message p ON p.id = m.parent WHERE m.id = ?"
+    found = db.execute(query, (rows[0],)).fetchone() if rows else None
+    return None if found is None else read_file(db, found[0])
+
+
+def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
+    """Saves that a file has corrected these rows, so that this is still known when they are discarded."""
+    while (file := _file_of(db, rows)) is not None:
+        _update(db, msgspec.structs.replace(file, handled=file.handled.union(rows)))
+        rows = [file.earlier[row] for row in rows if row in file.earlier]
+
+
+def has_files(db: sqlite3.Connection, origin: str) -> bool:
+    """Whether any faulty file of this origin is remembered."""
+    query = "SELECT 1 FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) LIMIT 1"
+    return db.execute(query, (_scopes(db, origin),)).fetchone() is not None
+
+
+def _scopes(db: sqlite3.Connection, origin: str) -> str:
+    return msgspec.json.encode(scope_forms(db, _entry_name(origin))).decode()
+
+
+def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
+    """The faulty file with this uid; None when it is not remembered."""
+    return _read_entry(db, _entry_name(uid))
+
+
+def find_by_rows(db: sqlite3.Connection, origin: str, digests: Collection[bytes], now: float) -> list[FaultyFile]:
+    """The newest faulty files whose first good row is one of these."""
+    query = _SEALED_BY_ROW if cipher_of(db).is_on else _BY_ROW
+    return _find(db, query, msgspec.json.encode({item.hex() for item in digests}).decode(), origin, now)
+
+
+def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> list[FaultyFile]:
+    """The newest faulty files. Files of this name come first."""
+    return _find(db, _BY_NAME, _key_ending(name), origin, now)
+
+
+def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float) -> list[FaultyFile]:
+    """The newest faulty files whose first returned row has its line and reason in this beginning of a file."""
+    letters = _letters(head)
+    return _find(db, _BY_REASON, letters, origin, now) if b"reason" in letters else []
+
+
+def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, origin: str, now: float) -> list[FaultyFile]:
+    found = db.execute(query, (wanted, _scopes(db, origin), now, MAX_COMPARED_FILES))
+    return [file for (entry,) in found.fetchall() if (file := _read_entry(db, entry)) is not None]
+
+
+def _read_entry(db: sqlite3.Connection, entry: str) -> FaultyFile | None:
+    found = db.execute(_READ, (entry,)).fetchone()
+    if found is None:
+        return None
+    file = msgspec.msgpack.decode(found[0], type=FaultyFile)
+    rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
+    handled = file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,)))
+    is_decided = file.is_decided or db.execute(_HAS_RELEASED, (file.resembled_by,)).fetchone() is not None
+    return msgspec.structs.replace(file, handled=handled, is_decided=is_decided)

@@ -1,0 +1,213 @@
+"""The idempotency keys of parts, applied in the transaction of their chunk.
+
+A part that no recipient got does not keep its key: the corrected row takes it, and supersedes that part. Where the
+state of the part does not show this, its entry in the ledger has the state `unsent`.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from esb.engine.store.encryption.key_names import stored_name
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.idempotency import (
+    DUPLICATE_STATES,
+    IS_KEY,
+    SOURCE_ID_LIFETIME_S,
+    ScopedKey,
+    key_scope,
+    save_key,
+    stored_payload,
+)
+from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
+from esb.features.cluster.store.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
+
+_HELD_SCOPE = "held repeat"
+"""The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
+_UNSENT_STATES = (*HELD_STATES, "dropped")
+_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND {opened('m.reason')} NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}"
+_PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
+_BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
+WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
+AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
+_FIND = f"""SELECT l.expires, l.message, l.sha256, m.id, {_IS_UNSENT}, l.state = 'unsent' AND NOT {HAS_RECIPIENTS}
+FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
+
+
+class Holder(NamedTuple):
+    """The part that has a key. `row` is None when it is not in the store. `is_free`: it was pruned unsent, or waits
+    to be gathered from a message that broke off."""
+
+    uid: str
+    payload: bytes
+    row: int | None
+    is_unsent: bool
+    is_free: bool
+
+
+def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
+    """Saves the keys of new or released parts. Returns the progress without the deliveries of repeated ones."""
+    message = progress.message
+    if message.made == "part" and message.stage.startswith((KEY_CONFLICT, KEY_DUPLICATE)):
+        _mark_held(transaction, message.uid, progress.state)
+    if progress.part_key is not None and message.stage == "release":
+        return PartKeys(transaction, progress).apply_to_released(progress.part_key)
+    if any(new.part_key is not None for new in progress.made):
+        keys = PartKeys(transaction, progress)
+        made = [keyed for new in progress.made if (keyed := keys.apply_to_new(new)) is not None]
+        progress = replace(progress, made=made)
+        ends_empty = progress.stage.startswith("parts:") and not (made or progress.reason)
+        if ends_empty and transaction.db.execute(f"{_PARTS} LIMIT 1", (message.row,)).fetchone() is None:
+            return replace(progress, state="split", stage="")  # all parts are duplicates: nothing is gathered
+    return progress
+
+
+def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
+    """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
+    is_broken = progress.stage.startswith("parts:") and progress.reason
+    if is_broken or (progress.message.stage == "release" and progress.stage):
+        query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS}) AND {IS_KEY}"
+        transaction.db.execute(query, ("unsent" if is_broken else "open", progress.message.row))
+
+
+def save_unsent(transaction: Transaction, rows: bytes) -> None:
+    """Notes which parts no recipient got, before their rows (a JSON array) are pruned."""
+    transaction.db.execute(_BEFORE_PRUNING, (rows,))
+
+
+class PartKeys:
+    """The keys of one chunk of parts, or of one released part."""
+
+    def __init__(self, transaction: Transaction, progress: Progress) -> None:
+        self._transaction = transaction
+        self._progress = progress
+        self._scope = key_scope(f"{progress.message.route}/part", progress.message.caller)
+        self._is_file = bool(file_name(progress.message.source))
+        self._unsent: set[str] = set()
+
+    def apply_to_new(self, new: NewMessage) -> NewMessage | None:
+        """The part as it is stored; None for a duplicate that is not stored."""
+        key = new.part_key
+        if key is None:
+            return new
+        is_unsent = new.state in _UNSENT_STATES and not (new.deliveries or new.made_messages)
+        key = self._as_stored(key)
+        holder = self._find((self._scope, key.key))
+        if holder is not None and holder.payload != key.payload and holder.payload == key.other_payload():
+            key = replace(key, payload=holder.payload)  # the other format has stored it
+        # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
+        may_retry = self._is_file or not (is_unsent or new.stage)
+        if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
+            self._take(key, new.uid, holder)
+            if is_unsent:
+                self._unsent.add(new.uid)
+            elif self._progress.shares_keys:
+                return replace(new.ended("open", ""), stage=KEY_PENDING)
+            return new
+        if holder.payload != key.payload and not self._is_file:
+            holder = self._find_same_conflict(key, new.uid) or holder
+        if holder.payload == key.payload and key.duplicate == "answer":
+            return None
+        return new.ended(*self._end_repeat(key, new.uid, holder))
+
+    def apply_to_released(self, key: PartKey) -> Progress:
+        """The progress of a released part, whose key may have changed or may belong to another part by now."""
+        progress, uid, key = self._progress, self._progress.message.uid, self._as_stored(key)
+        query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE uid = ?"
+        if self._find((_HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
+            return progress
+        self._transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
+        if progress.state in _UNSENT_STATES and not (progress.deliveries or progress.made):
+            if self._find((self._scope, key.key)) is None:
+                self._take(key, uid, None)
+            return progress
+        unplanned = Progress(message=progress.message, keys=progress.keys)
+        holder = self._find((self._scope, key.key))
+        if holder is not None and not (holder.is_unsent or holder.is_free):
+            state, reason = self._end_repeat(key, uid, holder)
+            return replace(unplanned, state=state, reason=reason)
+        self._take(key, uid, holder)
+        return (
+            replace(unplanned, stage=KEY_PENDING, config_hash=progress.config_hash)
+            if progress.shares_keys
+            else progress
+        )
+
+    def _as_stored(self, key: PartKey) -> PartKey:
+        """The key under which the other format of the configuration has stored the part. Format 1 tells `1.1` from
+        `1.10`, so there only a part with the same values counts."""
+        if key.other_key is None:
+            return key
+        payload = stored_payload(self._transaction, (self._scope, key.other_key))
+        if payload is None:
+            return key
+        if payload == key.other_payload():
+            return replace(key, key=key.other_key, payload=payload)
+        return replace(key, key=key.other_key) if key.is_by_value else key
+
+    def _find(self, name: ScopedKey) -> Holder | None:
+        found = self._transaction.db.execute(_FIND, stored_name(self._transaction.db, name)).fetchone()
+        if found is None or self._transaction.is_expired(found[0]):
+            return None
+        return Holder(found[1], found[2], found[3], bool(found[4]) or found[1] in self._unsent, bool(found[5]))
+
+    def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:
+        """An earlier part with this key and these values. Without one, this part is saved as the first."""
+        name = (f"conflict:{self._scope}", f"{key.key} {key.payload.hex()}")
+        first = self._find(name)
+        if first is None:
+            save_key(self._transaction, name, key.payload, uid, key.lifetime_s)
+        return first
+
+    def _take(self, key: PartKey, uid: str, holder: Holder | None) -> None:
+        save_key(self._transaction, (self._scope, key.key), key.payload, uid, key.lifetime_s)
+        if holder is None or holder.row is None:
+            return
+        # Two rows of one file do not correct each other.
+        query = "SELECT 1 FROM message m JOIN message p ON p.id = m.parent WHERE m.id = ? AND p.uid = ?"
+        message = self._progress.message
+        whole = message.parent if message.made == "part" else message.uid
+        if self._transaction.db.execute(query, (holder.row, whole)).fetchone() is None:
+            change_held(self._transaction, holder.row, "superseded", f"replaced by message {uid}")
+            if holder.is_free:
+                query = "SELECT parent FROM message WHERE id = ?"
+                (broken,) = self._transaction.db.execute(query, (holder.row,)).fetchone()
+                reason = f"it broke off, and parts of it came again in message {whole}; a release sends them twice"
+                change_held(self._transaction, broken, "quarantined", reason)
+
+    def _end_repeat(self, key: PartKey, uid: str, holder: Holder) -> tuple[MessageState, str]:
+        """The state and reason of a part whose key another part has."""
+        state = DUPLICATE_STATES.get(key.duplicate, "dropped")
+        reason = f"duplicate of message {holder.uid}"
+        if holder.payload != key.payload:
+            state, reason = "quarantined", f"conflict: message {holder.uid} has the same once key with other values"
+        _mark_held(self._transaction, uid, state)
+        return state, reason
+
+
+def _mark_held(transaction: Transaction, uid: str, state: str) -> None:
+    if state in HELD_STATES:
+        save_key(transaction, (_HELD_SCOPE, uid), b"", uid, SOURCE_ID_LIFETIME_S)
+
+
+def change_held(transaction: Transaction, row: int, state: MessageState, reason: str) -> None:
+    """Gives a message that needs attention another end. Any other message stays as it is."""
+    query = f"SELECT route, accepted_at, state FROM message WHERE id = ? AND {ENDED_IN_PLANNING}"
+    for route, accepted_at, before in transaction.db.execute(query, (row,)).fetchall():
+        transaction.db.execute(
+            "UPDATE message SET state = ?, reason = ?, fingerprint = ?, closed_at = ? WHERE id = ?",
+            (state, reason, fingerprint(reason) if state in HELD_STATES else None, transaction.now, row),
+        )
+        transaction.entries.add_message(route, accepted_at, before, -1)
+        transaction.entries.add_message(route, accepted_at, state)
+
+
+def describe_unstored(transaction: Transaction, whole: int, parts: int, cause: str) -> str:
+    """The reason of a split message: how many of its parts were not stored."""
+    query = "SELECT count(*) FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
+    missing = parts - transaction.db.execute(query, (whole,)).fetchone()[0]
+    return f"{missing} of {parts} parts are {cause}" if missing > 0 else ""

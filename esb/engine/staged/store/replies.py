@@ -1,0 +1,335 @@
+"""Replies that come from messages made of another one: for the route that called it, and for the sender that waits.
+Each is saved in the transaction of the plan or delivery that produced it."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Protocol
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.model import ReplySpec
+from esb.engine.staged.store import step_requests
+from esb.engine.store.encryption.statements import any_form, opened
+from esb.engine.store.outbox import idempotency
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR, SUCCESSOR_ORIGINS
+from esb.plugin.interfaces import Reply
+from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
+
+_TOP = f"""WITH RECURSIVE up (id, parent, made, stage) AS (SELECT id, parent, made, stage FROM message WHERE id = ?
+UNION ALL SELECT m.id, m.parent, m.made, up.stage || m.stage FROM message m JOIN up ON m.id = up.parent
+WHERE up.made IN {SUCCESSOR_ORIGINS}) SELECT m.id, m.uid, m.made, m.route, m.accepted_at, up.stage FROM up
+JOIN message m ON m.id = up.id WHERE up.made NOT IN {SUCCESSOR_ORIGINS}"""
+_QUESTION = """SELECT d.id, d.message, d.nr, d.target, d.state, d.size, p.accepted_at, d.expires FROM message c
+JOIN message p ON p.id = c.parent JOIN delivery d ON d.message = c.parent AND d.target = ? || c.route AND d.nr = c.part
+WHERE c.id = ?"""
+_DOWN = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
+SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
+UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message m JOIN down ON m.parent = down.id
+WHERE m.made IN {SUCCESSOR_ORIGINS})"""
+_HAS_OPEN_WORK = f"""{_DOWN} SELECT 1 FROM down WHERE stage <> ''
+OR (state = 'open' AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND ended_at IS NULL))
+OR (state = 'gathered' AND NOT EXISTS (SELECT 1 FROM down WHERE made = 'gathered'))
+OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target AND nr < {FIRST_REQUEST_NR}
+AND ended_at IS NULL)
+LIMIT 1"""
+"""Something is still to be planned, waits for other messages, or is on its way to the target."""
+_CAME_TO = f"""{_DOWN} SELECT d.state, min({opened("d.error")})
+FROM down CROSS JOIN delivery d ON d.message = down.id
+WHERE d.target = :target AND d.nr < {FIRST_REQUEST_NR} GROUP BY d.state"""
+_SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE (state IN ('quarantined', 'unmatched')
+OR (state = 'dead' AND route = :route))
+AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down CROSS JOIN delivery d ON d.message = down.id))
+LIMIT 1"""
+_END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, ended_at = ? WHERE id = ?"""
+_CLOSE_REQUEST = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
+_NOTE = "UPDATE message SET reason = ? WHERE id = ? AND reason = ''"
+_NAMED = f"""SELECT id FROM message WHERE uid = ? UNION ALL
+SELECT * FROM (SELECT message FROM keyed WHERE value IN {any_form("?")} ORDER BY message DESC LIMIT 100)"""
+"""Messages that a reply may be for, by their uid (or a delivery id) and by their business keys."""
+_ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, fingerprint = ?, closed_at = ?,
+open = open - (stage <> ''), stage = '' WHERE id = ?"""
+UID_LENGTH = 36
+"""Characters of a message's uid; the id of a delivery begins with it."""
+_ENDS = """UPDATE delivery SET expires = min(coalesce(expires, ?), ?) WHERE message = ? AND target = ?
+AND ended_at IS NULL"""
+"""A delivery that a sender waits for expires when the sender gives up."""
+_OPEN = f"SELECT 1 FROM waiting WHERE target GLOB '{ROUTE_PREFIX}*' AND rows > 0 LIMIT 1"
+_reply = msgspec.msgpack.Decoder(Reply).decode
+
+
+class Senders(Protocol):
+    """The replies that the senders of routes wait for."""
+
+    def has_waiting(self) -> bool:
+        """Whether the sender of any route waits for a reply."""
+        ...
+
+    def reply_spec(self, route: str, /) -> ReplySpec | None:
+        """The reply that a route's sender waits for; None when it waits for none of a target or a route."""
+        ...
+
+    def encode_reply(self, uid: str, answer: Answer, /) -> bytes:
+        """The bytes of an answer as a sender's reply is stored."""
+        ...
+
+
+class _NoSenders:
+    def has_waiting(self) -> bool:
+        return False
+
+    def reply_spec(self, route: str) -> ReplySpec | None:
+        return None
+
+    def encode_reply(self, uid: str, answer: Answer) -> bytes:
+        return b""
+
+
+NO_SENDERS = _NoSenders()
+
+
+class RootMessage(Struct, frozen=True):
+    """The message that others were made of, and for which a sender or a step waits; `staged` is the planning left on
+    the way to it."""
+
+    row: int
+    uid: str
+    made: str
+    route: str
+    accepted_at: float
+    staged: str
+
+
+class RouteCall(Struct, frozen=True):
+    """The request of a route to another one, as it is stored."""
+
+    row: int
+    message: int
+    nr: int
+    target: str
+    state: str
+    size: int
+    accepted_at: float
+    expires: float | None
+
+
+def answer_from_reply(reply: bytes) -> Answer:
+    """Turns a target's stored reply into an Answer."""
+    decoded = _reply(reply)
+    return Answer(status=decoded.status, body=decoded.body, media_type=decoded.media_type, headers=decoded.headers)
+
+
+def deliver_replies(transaction: Transaction, senders: Senders) -> None:
+    """Delivers the answers of this transaction's messages to their waiting callers, and reports missing ones."""
+    is_awaited = senders.has_waiting() or any(name.startswith(ROUTE_PREFIX) for name in transaction.entries.waiting)
+    is_awaited = is_awaited or transaction.db.execute(_OPEN).fetchone() is not None
+    unanswered: dict[int, RootMessage] = {}
+    for row, answer, target in sorted(transaction.reply_notices, key=lambda item: item[1] is None):
+        if answer is None and not is_awaited:
+            break
+        root = _find_root(transaction.db, row)
+        if root is None:
+            continue  # it was a repeat, and is not on disk
+        if answer is not None and answer.to is not None:
+            _match_reply(transaction, senders, row, answer)
+        elif root.made == "call":
+            _answer_caller(transaction, senders, root, row, answer, target)
+        elif root.made == "source":
+            _answer_sender(transaction, senders, root, row, answer, target)
+            if answer is None or not answer.status:
+                unanswered[root.row] = root
+    for root in unanswered.values():
+        _report_no_reply(transaction, senders, root)
+
+
+def _find_root(db: sqlite3.Connection, row: int) -> RootMessage | None:
+    found = db.execute(_TOP, (row,)).fetchone()
+    return None if found is None else RootMessage(*found)
+
+
+def _answer_caller(
+    transaction: Transaction, senders: Senders, root: RootMessage, row: int, answer: Answer | None, target: str
+) -> None:
+    """Answers the calling route: with the reply, with the answer that the called route waits for itself, or with the
+    reason why none will come."""
+    spec = senders.reply_spec(f"{ROUTE_PREFIX}{root.route}")
+    if answer is not None and (
+        target if spec is None else spec.target != (target or f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}")
+    ):
+        return
+    call = _read_call(transaction.db, root)
+    if call is None or call.state not in WAITING_STATES:
+        known = call is not None and call.state == "delivered"
+        if answer is not None:
+            transaction.db.execute(
+                _NOTE, ("its caller already had a reply" if known else "late: no caller waits for its reply", row)
+            )
+        return
+    if spec is not None and not target and spec.late == "expire" and call.expires is not None:
+        transaction.db.execute(_ENDS, (call.expires, call.expires, row, spec.target))
+    if answer is None and not root.staged:
+        reason = _missing_reply_reason(transaction.db, root.row)
+        if reason and (spec is None or _no_reply_reason(transaction.db, root.row, spec) is not None):
+            answer = Answer(reason=reason)
+    elif (
+        answer is not None
+        and not answer.status
+        and spec is not None
+        and _no_reply_reason(transaction.db, root.row, spec) is None
+    ):
+        return  # another part may be answered
+    if answer is not None:
+        _end_call(transaction, call, answer)
+
+
+def _read_call(db: sqlite3.Connection, root: RootMessage) -> RouteCall | None:
+    """The request that made a called message; None when the calling message is gone."""
+    found = db.execute(_QUESTION, (ROUTE_PREFIX, root.row)).fetchone()
+    return None if found is None else RouteCall(*found)
+
+
+def _read_route(db: sqlite3.Connection, row: int) -> str:
+    found: str = db.execute("SELECT route FROM message WHERE id = ?", (row,)).fetchone()[0]
+    return found
+
+
+def _missing_reply_reason(db: sqlite3.Connection, called: int) -> str:
+    """Why no reply will come of a called message; "" while one may."""
+    family = db.execute(f"{_DOWN} SELECT stage, state, reason FROM down", {"top": called}).fetchall()
+    if any(stage for stage, _, _ in family):
+        return ""
+    ends = [(state, reason) for _, state, reason in family if state != "open"]
+    state, reason = next((end for end in ends if end[0] in HELD_STATES), (ends or [("", "")])[0])
+    return ": ".join(filter(None, ("it ended without a reply", "" if state == "done" else state, reason)))
+
+
+def _end_call(transaction: Transaction, call: RouteCall, answer: Answer) -> None:
+    """Ends the request, so that the calling message goes on."""
+    after = "delivered" if answer.status else "dropped"
+    transaction.db.execute(_END, (after, answer.reason, transaction.now, call.row))
+    transaction.db.execute(_CLOSE_REQUEST, (END_SEVERITY[after], call.message))
+    transaction.entries.change_state(call.target, call.accepted_at, call.size, call.state, after)
+    if answer.status:
+        step_requests.save_answer(transaction, call, answer)
+    transaction.answered_messages.append(call.message)
+
+
+def _answer_sender(
+    transaction: Transaction, senders: Senders, root: RootMessage, row: int, answer: Answer | None, target: str
+) -> None:
+    """Gives the sender the answer that it waits for."""
+    spec = senders.reply_spec(root.route)
+    if spec is None or spec.target is None:
+        return
+    if answer is not None and not answer.status and target == spec.target and requested_route(target) is not None:
+        if step_requests.read_sender_answer(transaction.db, root.row) is None:
+            _save_reply(transaction, senders, root, answer)  # the delivery whose response that route awaits has failed
+        return
+    if root.row == row and target and root.accepted_at + spec.timeout > transaction.now:
+        return  # its sender gets the result of the delivery itself
+    if not target and spec.late == "expire":
+        expires_at = root.accepted_at + spec.timeout
+        transaction.db.execute(_ENDS, (expires_at, expires_at, row, spec.target))
+    if (
+        answer is not None
+        and answer.status
+        and spec.target == (target or f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}")
+    ):
+        _save_reply(transaction, senders, root, answer)
+
+
+def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessage) -> None:
+    """Notifies the sender that no reply will come, once that is certain."""
+    spec = senders.reply_spec(root.route)
+    if spec is not None and (reason := _no_reply_reason(transaction.db, root.row, spec)):
+        _save_reply(transaction, senders, root, Answer(reason=reason))
+
+
+def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | None:
+    """Why the sender of an ended message gets no reply from the messages made of it ("": nothing failed); None while
+    one may come."""
+    found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
+    return "" if found is None else _no_reply_reason(db, found[0], spec)
+
+
+def _no_reply_reason(db: sqlite3.Connection, top: int, spec: ReplySpec) -> str | None:
+    """The reason why a message gives no reply, by its row, whether it has ended or not; None also when there was an
+    answer."""
+    route = requested_route(spec.target or "")
+    given = {"top": top, "target": spec.target, "route": route}
+    if (
+        step_requests.read_sender_answer(db, top) is not None
+        or db.execute(_HAS_OPEN_WORK, given).fetchone() is not None
+    ):
+        return None
+    ends = dict(db.execute(_CAME_TO, given).fetchall())
+    if "delivered" in ends:
+        return ""
+    held = db.execute(_SET_ASIDE, given).fetchone()
+    if held is None and route is not None:
+        return None  # it may come by itself
+    return ": ".join(held or next((end for end in ends.items() if end[0] in ("dead", "expired")), ()))
+
+
+def _save_reply(transaction: Transaction, senders: Senders, root: RootMessage, answer: Answer) -> None:
+    """Saves the first answer for the waiting sender, for duplicates of the key, and at the message's address. "No
+    reply" is replaced when one comes after all: a person may release a held message."""
+    if not answer.status or step_requests.save_sender_answer(transaction, root.row, answer):
+        reply = senders.encode_reply(root.uid, answer)
+        idempotency.save_reply(transaction, root.uid, reply)
+        transaction.sender_replies.append((root.uid, reply))
+
+
+def _match_reply(transaction: Transaction, senders: Senders, row: int, answer: Answer) -> None:
+    """Gives an answer that came as a message of its own to the message that it names. An answer that is not awaited
+    needs attention, with the reason."""
+    key = answer.to or ""
+    route = f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}"
+    why = f"no caller waits for a reply to {key!r:.80}"
+    texts = [key] if answer.former_to is None else [answer.former_to, key]
+    for (number,) in [row for text in texts for row in transaction.db.execute(_NAMED, (text[:UID_LENGTH], text))]:
+        root = _find_root(transaction.db, number)
+        if root is None or root.made not in ("source", "call"):
+            continue
+        spec = senders.reply_spec(root.route if root.made == "source" else f"{ROUTE_PREFIX}{root.route}")
+        if spec is None or spec.target != route:
+            continue
+        missed = _assign_reply(transaction, senders, root, answer, spec)
+        if not missed:
+            return
+        why = missed
+    _mark_unmatched(transaction, row, why)
+
+
+def _assign_reply(
+    transaction: Transaction, senders: Senders, root: RootMessage, answer: Answer, spec: ReplySpec
+) -> str:
+    """Gives the answer to the caller that waits for this message; returns the reason when no caller takes it, else
+    ""."""
+    call = _read_call(transaction.db, root) if root.made == "call" else None
+    if step_requests.read_sender_answer(transaction.db, root.row) is not None or (
+        call is not None and call.state == "delivered"
+    ):
+        return f"{root.uid} already had its reply"
+    if call is not None and call.state in WAITING_STATES:
+        _end_call(transaction, call, answer)
+        return ""
+    if root.made == "source":
+        _save_reply(transaction, senders, root, answer)
+        if root.accepted_at + spec.timeout > transaction.now:
+            return ""
+    return f"late: the sender of {root.uid} does not wait any more"
+
+
+def _mark_unmatched(transaction: Transaction, row: int, why: str) -> None:
+    """Holds the message as unmatched: it needs attention."""
+    found = transaction.db.execute("SELECT route, accepted_at, state FROM message WHERE id = ?", (row,)).fetchone()
+    route, accepted_at, state = found
+    if state != "open":
+        transaction.entries.add_message(route, accepted_at, state, -1)
+    transaction.entries.add_message(route, accepted_at, "unmatched")
+    transaction.db.execute(_ASIDE, (why, fingerprint(why), transaction.now, row))

@@ -1,0 +1,59 @@
+"""Makes a message of a target's response, for the route that the recipient's `response` names. It is written with the
+outcome of the delivery and planned later, so that no failure of that route repeats the delivery."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from esb.engine.store.outbox.rows import Draft, add_messages
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY
+from esb.message.ids import derived_uid
+from esb.message.message import HOPS_HEADER, hops_of
+from esb.plugin.interfaces import Reply
+from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
+
+_REQUESTER = "SELECT coalesce(root, id), caller, table_hash FROM message WHERE id = ?"
+_reply = msgspec.msgpack.Decoder(Reply).decode
+
+
+def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
+    """Inserts the response of a delivery that has ended in this state. After a failure it tells a waiting sender."""
+    row = item.delivery
+    if state in ("dead", "expired"):
+        route = f"{ROUTE_PREFIX}{row.values[RESPONSE_ROUTE_KEY]}"
+        transaction.reply_notices.append((row.message, Answer(reason=f"{state}: {item.reason}"), route))
+    elif state == "delivered":
+        root, caller, config_hash = transaction.db.execute(_REQUESTER, (row.message,)).fetchone()
+        new = _message_of(row, None if item.response is None else _reply(item.response), transaction.now)
+        draft, new = Draft(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
+        add_messages(draft, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
+        transaction.insert([draft])
+        transaction.has_new_responses = True
+
+
+def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMessage:
+    """The stage is that of a release: the running configuration plans the message, and saves its keys."""
+    response = reply or Reply(status=0, media_type="")
+    source: dict[str, Any] = {
+        "target": row.target, "delivery": row.id, "status": response.status,
+        "headers": {name.lower(): value for name, value in response.headers.items()},
+    }  # fmt: skip
+    if VARIABLES_KEY in row.values:
+        source[VARIABLES_KEY] = row.values[VARIABLES_KEY]
+    new = NewMessage(
+        uid=derived_uid(row.uid, "response", row.id),
+        made="route",
+        route=row.values[RESPONSE_ROUTE_KEY],
+        accepted_at=now,
+        body=NewBody(data=response.body, size=len(response.body), media=response.media_type),
+        headers={**row.headers, HOPS_HEADER: str(hops_of(row.headers) + 1)},
+        source=source,
+        stage="release",
+    )
+    if reply is None:
+        return new.ended("quarantined", f"{row.target} has the delivery, but there is no response for this route")
+    return new

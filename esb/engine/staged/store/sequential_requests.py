@@ -1,0 +1,132 @@
+"""Requests that a step makes one after the other: how far a message has come, and which answers stay valid."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.transaction import Transaction
+from esb.plugin.remote_steps import Answer, requested_route
+
+_answer = msgspec.msgpack.Decoder(Answer).decode
+_TRIED = """SELECT 1 FROM attempt WHERE delivery = ? AND class NOT IN ('permanent', 'throttled', 'auth')
+AND code NOT IN ('D411', 'D412', 'D413', 'D414', 'D415', 'D481', 'D487') LIMIT 1"""
+_COURSE = "UPDATE answer SET kept = ? WHERE message = ? AND step = ?"
+_NUMBER = "UPDATE answer SET nr = ? WHERE message = ? AND step = ? AND data IS NULL AND nr IS NULL"
+
+
+class AnswerRow(NamedTuple):
+    """An answer to a message, or a request that waits for one; `serial_step` is the name of a step that makes its
+    requests one after the other."""
+
+    message: int
+    step: int
+    target: str
+    about: bytes
+    data: bytes | None
+    nr: int | None
+    serial_step: str | None
+
+    @property
+    def answer(self) -> Answer:
+        """The answer of a row that has one."""
+        assert self.data is not None
+        return replace(_answer(self.data), about=self.about)
+
+
+class RequestRow(NamedTuple):
+    """The delivery of a request."""
+
+    message: int
+    row: int
+    target: str
+    nr: int
+    state: str
+    due: float | None
+    expires: float | None
+    maybe_sent: int
+    error: str
+
+
+class RequestSequence(Struct, frozen=True):
+    """The commit of the requests that one step makes in turn: the step's `name`, by which they are recognised, and the
+    `number` of the new delivery. Their answers stay valid when the message is planned anew, unless the sequence `ends`
+    with nothing done."""
+
+    name: str
+    number: int | None = None
+    ends: bool = False
+
+
+class SequenceState(Struct, frozen=True):
+    """The progress of a message: the answers on disk, the `unsaved` answers, the requests it waits for, the targets and
+    numbers of its `requests`, and the `last` number."""
+
+    answers: Mapping[str, Answer]
+    unsaved: Mapping[str, Answer]
+    waiting: frozenset[str]
+    requests: Mapping[str, tuple[str, int]]
+    last: int
+
+
+def sequence_state(
+    db: sqlite3.Connection,
+    answer_rows: Sequence[AnswerRow],
+    request_rows: Sequence[RequestRow],
+    step: int,
+    name: str,
+    now: float,
+) -> SequenceState:
+    """The state of one message before this step, from all its answers and the requests of this step."""
+    rows = {item.nr: item for item in request_rows}
+    answers: dict[str, Answer] = {}
+    unsaved: dict[str, Answer] = {}
+    waiting: set[str] = set()
+    requests: dict[str, tuple[str, int]] = {}
+    for item in answer_rows:
+        if item.step != step:
+            continue
+        row = None if item.nr is None else rows.get(item.nr)
+        if row is not None:
+            requests[item.target] = (row.target, row.nr)
+        if item.data is not None:
+            answers[item.target] = item.answer
+        elif row is None or (row.state in WAITING_STATES and not _is_overdue(row, now)):
+            waiting.add(item.target)
+        else:
+            reason = "no answer in time" if row.state in WAITING_STATES else row.error or row.state
+            unsaved[item.target] = Answer(reason=reason, about=item.about, unsure=_may_have_acted(db, row))
+    for item in answer_rows:
+        if item.serial_step == name and item.step != step and item.data is not None and item.target not in answers:
+            unsaved[item.target] = item.answer
+    return SequenceState(answers, unsaved, frozenset(waiting), requests, max(rows, default=0))
+
+
+def _is_overdue(row: RequestRow, now: float) -> bool:
+    """Whether a request's time is over between two attempts. One that is being sent is waited for, because it may still
+    succeed."""
+    between = row.due is None or row.due > now
+    return row.state == "due" and row.expires is not None and row.expires <= now and between
+
+
+def _may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:
+    """Whether the target may have acted all the same: it was reached, and did not simply refuse."""
+    return (
+        bool(row.maybe_sent)
+        or requested_route(row.target) is not None
+        or db.execute(_TRIED, (row.row,)).fetchone() is not None
+    )
+
+
+def save_sequences(transaction: Transaction, courses: Sequence[tuple[int, int, RequestSequence]]) -> None:
+    """Saves the progress of sequential requests, by message and step, in the transaction of their effects."""
+    numbers = [(item.number, message, step) for message, step, item in courses if item.number is not None]
+    transaction.db.executemany(_NUMBER, numbers)
+    names = [(None if item.ends else item.name, message, step) for message, step, item in courses]
+    transaction.db.executemany(_COURSE, names)

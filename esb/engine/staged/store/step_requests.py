@@ -1,0 +1,237 @@
+"""Requests that a step makes for a message: each is a delivery that the message waits for, and its answer is stored
+beside it."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.staged.store import final_answers, sequential_requests
+from esb.engine.staged.store.continuation import commit_progress
+from esb.engine.staged.store.sequential_requests import AnswerRow, RequestRow
+from esb.engine.store.outbox import ordering
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import pack
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR, OpenMessage, Progress, StoredDelivery
+from esb.engine.store.stages import Stage
+from esb.plugin.remote_steps import UNDO_PREFIX, Answer
+
+_answer = msgspec.msgpack.Decoder(Answer).decode
+_ids = msgspec.json.Encoder().encode
+_ASK = """INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)
+ON CONFLICT (message, step, target) DO UPDATE SET about = excluded.about, data = excluded.data"""
+_SAVE_SENDER_ANSWER = "INSERT OR IGNORE INTO answer (message, step, target, about, data) VALUES (?, ?, '', x'', ?)"
+SENDER_STEP = -1
+"""The step number under which the answer for the message's own sender is stored."""
+_ANSWER = """UPDATE answer SET data = ? WHERE message = ? AND step = ? AND data IS NULL
+AND (nr = ? OR (nr IS NULL AND target = ?))"""
+_READ_ANSWERS = """SELECT message, step, target, about, data, nr, kept FROM answer
+WHERE message IN (SELECT value FROM json_each(?)) ORDER BY message, step, nr, target"""
+_SENT = f"""SELECT message, id, target, nr, state, due, expires, maybe_sent, error FROM delivery
+WHERE message IN (SELECT value FROM json_each(?)) AND nr >= {FIRST_REQUEST_NR} ORDER BY message, nr"""
+_LEFT = f"""SELECT id, message, nr, target, size, state, line, order_key FROM delivery
+WHERE message IN (SELECT value FROM json_each(?)) AND nr >= {FIRST_REQUEST_NR}
+AND state NOT IN ('delivered', 'superseded')
+AND nr NOT IN (SELECT nr FROM answer WHERE message = delivery.message AND nr IS NOT NULL AND target GLOB 'undo *')"""
+_SUPERSEDE = "UPDATE delivery SET state = 'superseded', due = NULL, fingerprint = NULL, ended_at = ? WHERE id = ?"
+_RECORDED = """WITH RECURSIVE family (id) AS (SELECT ? UNION ALL
+SELECT m.id FROM message m JOIN family f ON m.parent = f.id WHERE m.part IS NULL OR m.part <= ?)
+SELECT a.about, a.data FROM family f JOIN answer a ON a.message = f.id WHERE a.data IS NOT NULL"""
+_READY = """SELECT id FROM message WHERE open = 1 AND stage >= 'remote:' AND stage < 'remote;' AND id > ?
+ORDER BY id LIMIT ?"""
+_OVERDUE = """SELECT message FROM delivery WHERE nr >= 1000 AND expires IS NOT NULL AND ended_at IS NULL
+AND expires <= ? ORDER BY expires LIMIT ?"""
+_NEXT = """SELECT min(expires) FROM delivery WHERE nr >= 1000 AND expires IS NOT NULL AND ended_at IS NULL
+AND expires > ?"""
+
+
+class RequestDelivery(Protocol):
+    """A request, as a delivery of the message that makes it."""
+
+    @property
+    def message(self) -> int: ...
+
+    @property
+    def nr(self) -> int: ...
+
+    @property
+    def target(self) -> str: ...
+
+
+class StepPlace(NamedTuple):
+    """A message before a step that makes requests; `name` is set for a step that makes them one after the other."""
+
+    message: int
+    step: int
+    name: str | None
+
+
+class RequestTurn(Struct, frozen=True):
+    """The next turn of a message: which requests it makes, or how it goes on. `answers` are those that are not on disk
+    yet, `requests` the marks of new requests, `sequence` is set where they are made one after the other. `final`
+    are the targets of new requests that take effect once."""
+
+    progress: Progress
+    answers: Mapping[str, Answer] = {}
+    requests: Mapping[str, bytes] = {}
+    sequence: sequential_requests.RequestSequence | None = None
+    final: Sequence[str] = ()
+
+
+class RequestState(Struct, frozen=True):
+    """The requests of one step: the answers, the targets that have not answered and their deadlines (None: no limit),
+    and why others failed. `numbers` belong to the next deliveries, `marks` to unanswered requests. `final` are
+    answers from before a release that stay valid."""
+
+    answers: Mapping[str, Answer]
+    waiting: Mapping[str, float | None]
+    failed: Mapping[str, str]
+    numbers: Mapping[str, int]
+    marks: Mapping[str, bytes]
+    final: Mapping[str, Answer] = {}
+
+
+def read_request_states(
+    db: sqlite3.Connection, places: Sequence[StepPlace], now: float
+) -> list[RequestState | sequential_requests.SequenceState]:
+    """The state of the requests at these places."""
+    rows = (_ids([place.message for place in places]),)
+    answer_rows: dict[int, list[AnswerRow]] = {}
+    request_rows: dict[int, list[RequestRow]] = {}
+    for item in map(AnswerRow._make, db.execute(_READ_ANSWERS, rows)):
+        answer_rows.setdefault(item.message, []).append(item)
+    for one in map(RequestRow._make, db.execute(_SENT, rows)):
+        request_rows.setdefault(one.message, []).append(one)
+    found: list[RequestState | sequential_requests.SequenceState] = []
+    for message, step, name in places:
+        step_answers = answer_rows.get(message, [])
+        step_requests = [one for one in request_rows.get(message, ()) if one.nr // FIRST_REQUEST_NR == step + 1]
+        found.append(
+            _request_state(step_answers, step_requests, step)
+            if name is None
+            else sequential_requests.sequence_state(db, step_answers, step_requests, step, name, now)
+        )
+    return found
+
+
+def _request_state(answer_rows: Sequence[AnswerRow], request_rows: Sequence[RequestRow], step: int) -> RequestState:
+    waiting: dict[str, float | None] = {}
+    failed: dict[str, str] = {}
+    for item in request_rows:
+        if item.state in WAITING_STATES:
+            waiting[item.target] = item.expires
+        elif item.state not in ("superseded", "delivered"):
+            failed[item.target] = item.error or item.state
+    rows = [item for item in answer_rows if item.step == step]
+    return RequestState(
+        answers={item.target: item.answer for item in rows if item.data is not None},
+        waiting=waiting,
+        failed=failed,
+        numbers={item.target: item.nr + 1 for item in request_rows},
+        marks={item.target: item.about for item in rows if item.data is None},
+        final=final_answers.final_answers(answer_rows, step),
+    )
+
+
+def read_answers(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, dict[int, dict[str, Answer]]]:
+    """All answers that messages have had, by step and target."""
+    found: dict[int, dict[int, dict[str, Answer]]] = {}
+    for item in map(AnswerRow._make, db.execute(_READ_ANSWERS, (_ids(messages),))):
+        if item.data is not None:
+            found.setdefault(item.message, {}).setdefault(item.step, {})[item.target] = item.answer
+    return found
+
+
+def save_sender_answer(transaction: Transaction, message: int, answer: Answer) -> bool:
+    """Saves the answer for a message's own sender; False where there was one already."""
+    return transaction.db.execute(_SAVE_SENDER_ANSWER, (message, SENDER_STEP, pack(answer))).rowcount > 0
+
+
+def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
+    """The answer that a message's sender has had, or would get."""
+    found = db.execute("SELECT data FROM answer WHERE message = ? AND step = ?", (message, SENDER_STEP)).fetchone()
+    return None if found is None else _answer(found[0])
+
+
+def read_recorded_answers(db: sqlite3.Connection, message: int, parts: int) -> dict[bytes, Answer]:
+    """The answers to a message, its first parts and all that was made of them, by the marks of the requests."""
+    return {about: replace(_answer(data), about=about) for about, data in db.execute(_RECORDED, (message, parts))}
+
+
+def save_answer(transaction: Transaction, row: RequestDelivery, answer: Answer) -> None:
+    """Saves a target's answer, in the transaction of its delivery."""
+    transaction.db.execute(_ANSWER, (pack(answer), row.message, row.nr // FIRST_REQUEST_NR - 1, row.nr, row.target))
+
+
+def last_message_row(db: sqlite3.Connection) -> int:
+    """The row of the newest message; 0 for none."""
+    found: int = db.execute("SELECT coalesce(max(id), 0) FROM message").fetchone()[0]
+    return found
+
+
+def read_ready(db: sqlite3.Connection, after: int, limit: int) -> list[int]:
+    """Messages that have made no request yet, or wait for no answer any more."""
+    return [row for (row,) in db.execute(_READY, (after, limit))]
+
+
+def read_overdue(db: sqlite3.Connection, now: float, limit: int) -> list[int]:
+    """Messages that have a request whose time is over."""
+    return [row for (row,) in db.execute(_OVERDUE, (now, limit))]
+
+
+def next_overdue(db: sqlite3.Connection, now: float) -> float | None:
+    """The next deadline of a request."""
+    found: float | None = db.execute(_NEXT, (now,)).fetchone()[0]
+    return found
+
+
+def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list[StoredDelivery]:
+    """Saves the turn of each message; returns the deliveries that are due. Requests that are still open are cancelled
+    when the message goes on, or when its finished requests are undone."""
+    rows: list[tuple[int, int, str, bytes, bytes | None]] = []
+    courses: list[tuple[int, int, sequential_requests.RequestSequence]] = []
+    over: dict[int, tuple[int, OpenMessage]] = {}
+    final: list[tuple[int, int, str]] = []
+    for turn in turns:
+        message = turn.progress.message
+        step = int(Stage.parse(message.stage).detail)
+        rows += [(message.row, step, target, about, None) for target, about in turn.requests.items()]
+        rows += [(message.row, step, target, item.about, pack(item)) for target, item in turn.answers.items()]
+        final += [(message.row, step, target) for target in turn.final]
+        if turn.sequence is not None:
+            courses.append((message.row, step, turn.sequence))
+        if turn.progress.stage != message.stage or any(name.startswith(UNDO_PREFIX) for name in turn.requests):
+            over[message.row] = step, message
+    if rows:
+        transaction.db.executemany(_ASK, rows)
+    if final:
+        final_answers.mark_final(transaction.db, final)
+    if courses:
+        sequential_requests.save_sequences(transaction, courses)
+    promoted = _supersede_requests(transaction, over) if over else []
+    return [*promoted, *commit_progress(transaction, [turn.progress for turn in turns])]
+
+
+def _supersede_requests(transaction: Transaction, over: Mapping[int, tuple[int, OpenMessage]]) -> list[StoredDelivery]:
+    """Cancels the other requests of finished steps, so that nothing of them waits or needs attention. Returns the
+    deliveries that they had blocked."""
+    promoted: list[StoredDelivery] = []
+    for row, number, nr, target, size, state, line, key in transaction.db.execute(_LEFT, (_ids([*over]),)).fetchall():
+        step, message = over[number]
+        if nr // FIRST_REQUEST_NR != step + 1:
+            continue
+        transaction.db.execute(_SUPERSEDE, (transaction.now, row))
+        transaction.entries.change_state(target, message.accepted_at, size, state, "superseded")
+        promoted += [] if line is None else ordering.leave_line(transaction, row, target, key)
+    return promoted
+
+
+def _numbers(message: int, step: int) -> tuple[int, int, int]:
+    """The deliveries of a message by which a step asks."""
+    return message, FIRST_REQUEST_NR * (step + 1), FIRST_REQUEST_NR * (step + 2) - 1

@@ -1,0 +1,41 @@
+"""Builds the events that a route publishes. An event is a message of its topic. It is done at its commit and stays in
+the store for the subscribers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from esb.engine.store.records import NewBody, NewMessage
+from esb.expressions.key_template import KeyTemplate
+from esb.message.ids import derived_uid
+from esb.message.message import HOPS_HEADER, Headers, Message
+from esb.message.topic_names import TOPIC_PREFIX
+
+
+class CompiledTopic(Struct, frozen=True, kw_only=True):
+    """A topic, compiled for planning. `partition_by` evaluates to an event's key; `about` names the subscribers."""
+
+    name: str
+    about: str
+    partition_by: KeyTemplate | None = None
+
+
+def build_event(
+    topic: CompiledTopic, message: Message, body: NewBody, number: int, source: Mapping[str, str], config_hash: str
+) -> NewMessage:
+    """The event with this `number` among those that the message publishes to the topic."""
+    return NewMessage(
+        uid=derived_uid(message.uid, "topic", topic.name, str(number)),
+        made="event",
+        route=f"{TOPIC_PREFIX}{topic.name}",
+        accepted_at=message.accepted_at,
+        body=body,
+        headers=Headers({**message.headers, HOPS_HEADER: str(message.hops + 1)}),
+        source=source,
+        caller=message.caller,
+        state="done",
+        reason=topic.about,
+        config_hash=config_hash,
+    )

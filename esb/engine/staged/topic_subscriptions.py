@@ -1,0 +1,182 @@
+"""Subscriptions to topics: each subscriber gets every event once, in order, from its position. A paused one falls
+behind without using memory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from datetime import UTC, datetime
+from typing import Protocol
+
+from esb.config.model import Config
+from esb.config.sections.topics import local_subscriptions, remote_subscriptions
+from esb.engine.ingress.source_runner import sources_of
+from esb.engine.staged.store import topic_events
+from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, SubscriptionState
+from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
+from esb.engine.store.store import Store
+from esb.errors import EsbError, StoreError, describe
+from esb.plugin.interfaces import Events, Incoming
+
+log = logging.getLogger("esb.sources")
+
+
+def subscription_specs(config: Config) -> list[SubscriptionSpec]:
+    """The subscriptions of a configuration."""
+    return [
+        SubscriptionSpec(str(source.name), source.options.topic, source.options.begin)
+        for _, source in local_subscriptions(config)
+    ]
+
+
+class SubscriptionReader(Events):
+    """Reads one subscription. `next` returns the same events until `confirm` is called."""
+
+    def __init__(self, name: str, store: Store, source: str = "") -> None:
+        self._name = name
+        self._source = source
+        self._store = store
+        self._state: SubscriptionState | None = None
+        self._page: Sequence[Event] = ()
+        self.has_news = asyncio.Event()
+        self.is_busy = True
+
+    async def next(self) -> Sequence[Incoming]:
+        """The next events as messages; waits until there are some."""
+        found = await self.events()
+        assert self._state is not None
+        return [incoming_event(event, self._state) for event in found]
+
+    async def events(self) -> Sequence[Event]:
+        """The next events as they were published; waits until there are some."""
+        while True:
+            self.is_busy = True
+            self.has_news.clear()
+            self._state = await self._store.read(topic_events.read_subscription, self._name)
+            if self._state is None:
+                raise EsbError(f"there is no subscription {self._name}")
+            found = await self._store.read(topic_events.read_next_events, self._state, self._store.bodies.file)
+            if found:
+                self._page = found
+                return found
+            self.is_busy = False
+            await self.has_news.wait()
+
+    async def confirm(self) -> None:
+        """Confirms the events of `next`: they are on disk as messages of the subscriber, and are not returned again."""
+        state, page = self._state, self._page
+        assert state is not None
+        source_ids = [f"{self._source}:{event_source_id(state.name, state.round, event.uid)}" for event in page]
+        await self._store.write(
+            lambda transaction: topic_events.save_position(transaction, state, page[-1].seq, source_ids)
+        )
+
+
+def event_source_id(subscription: str, rewinds: int, event: str) -> str:
+    """The source message id of an event for one subscriber. `rewinds` is how often the subscription was set back by
+    then."""
+    return f"{subscription}:{rewinds}:{event}"
+
+
+def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
+    """The event as the subscriber's message. Its source message id makes it one message, however often it is read; a
+    subscription that was set back gets a new id."""
+    return Incoming(
+        body=StoredBody(event.body) if isinstance(event.body, BodyFile) else event.body,
+        headers=event.headers,
+        about={
+            **event.source,
+            "topic": event.topic,
+            "event": event.uid,
+            "published": datetime.fromtimestamp(event.published, UTC),
+        },
+        source_id=event_source_id(state.name, state.round, event.uid),
+        media_type=event.media,
+    )
+
+
+class RemoteTopics(Protocol):
+    """Access to the topics of other buses."""
+
+    def listen(self, name: str, bus: str, pattern: str, /) -> AbstractAsyncContextManager[Events]: ...
+
+
+class Subscriptions:
+    """The subscriptions of the running configuration. `sources` are the names of the sources that read them,
+    `extra_specs` subscriptions that are no source. `remote_topics` gives access to other buses, where there is a
+    broker."""
+
+    def __init__(self, store: Store) -> None:
+        self.extra_specs: Sequence[SubscriptionSpec] = ()
+        self.remote_topics: RemoteTopics | None = None
+        self._remote: dict[str, tuple[str, str]] = {}
+        self._store = store
+        self._readers: set[SubscriptionReader] = set()
+        self._specs: list[SubscriptionSpec] = []
+        self._saved_specs: list[SubscriptionSpec] | None = None
+        self._first_event: int | None = None
+        self._sources: dict[str, str] = {}
+        self.sources: frozenset[str] = frozenset()
+        store.on_published = self.wake
+
+    def wake(self) -> None:
+        """Wakes the readers: there are new events, or a subscription was set back."""
+        for reader in self._readers:
+            reader.has_news.set()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every running subscriber has all events."""
+        return not any(reader.is_busy or reader.has_news.is_set() for reader in self._readers)
+
+    async def save_position(self) -> None:
+        """Remembers the newest event before another configuration is applied: new subscriptions get everything
+        published from now on, however long it takes until `apply`."""
+        self._first_event = await self._store.read(topic_events.newest_event)
+
+    async def apply(self, config: Config) -> None:
+        """Saves the subscriptions of this configuration. A new one begins here, whether or not its route runs. Where
+        the store fails now, they are saved when the first of them is read."""
+        self._specs = [*subscription_specs(config), *self.extra_specs]
+        self._remote = {
+            str(source.name): (source.options.bus, source.options.topic) for _, source in remote_subscriptions(config)
+        }
+        found = {str(spec.name): name for name, _, spec in sources_of(config) if "subscription" in spec.traits}
+        self._sources, self.sources = found, frozenset(found.values())
+        try:
+            await self._save()
+        except StoreError as error:
+            log.warning("new subscriptions are not saved yet: %s", describe(error))
+
+    async def _save(self) -> None:
+        specs, first_event = self._specs, self._first_event
+        if specs != self._saved_specs and (specs or await self._store.read(topic_events.has_subscriptions)):
+            await self._store.write(
+                lambda transaction: topic_events.save_subscriptions(transaction, specs, first_event)
+            )
+        self._saved_specs = specs
+
+    def remote_names(self) -> Collection[str]:
+        """The subscriptions to topics of other buses."""
+        return self._remote
+
+    def events(self, name: str) -> AbstractAsyncContextManager[Events]:
+        """The events of a configured subscription, during the block."""
+        if name not in self._remote:
+            return self.reader(name)
+        if self.remote_topics is None:
+            raise EsbError("topics of other buses need a broker, and this bus has none")
+        return self.remote_topics.listen(name, *self._remote[name])
+
+    @asynccontextmanager
+    async def reader(self, name: str) -> AsyncIterator[SubscriptionReader]:
+        """The events of one subscription, during the block."""
+        await self._save()
+        reader = SubscriptionReader(name, self._store, self._sources.get(name, ""))
+        self._readers.add(reader)
+        try:
+            yield reader
+        finally:
+            self._readers.discard(reader)

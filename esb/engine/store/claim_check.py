@@ -1,0 +1,69 @@
+"""Claim check: bodies that messages leave behind. A reference names a body and proves that its holder has seen it."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import sqlite3
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.body_file import body_file_of
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
+
+_REFERENCE = re.compile(r"([0-9a-f-]{36})\.(\d{1,15})\.([0-9a-f]{64})")
+_FOUND = f"""SELECT {body_table.content()}, b.media FROM message m
+JOIN message k ON k.id = m.id OR (k.parent = m.id AND k.made = 'tap') JOIN body b ON b.id = k.body
+WHERE m.uid = ? AND b.size = ?"""
+
+
+def make_reference(uid: str, data: bytes) -> str:
+    """The reference to these bytes, left behind by the message of this uid."""
+    return f"{uid}.{len(data)}.{hashlib.sha256(data).hexdigest()}"
+
+
+class ClaimCheckReader:
+    """Reads bodies by their references, from threads: it reads the disk. A store that was read once stays open until
+    `close`."""
+
+    def __init__(self, data: Path) -> None:
+        self._data = data
+        self._open: dict[Path, sqlite3.Connection] = {}
+        self._lock = threading.Lock()
+
+    def read(self, text: str) -> tuple[bytes, str] | None:
+        """The bytes and their media type, from any store of this bus; None when they are not kept (any more)."""
+        named = _REFERENCE.fullmatch(text)
+        if named is None:
+            return None
+        for folder in self._folders():
+            for body, media in self._read_bodies(folder, named[1], int(named[2])):
+                if hashlib.sha256(body).hexdigest() == named[3]:
+                    return body, media
+        return None
+
+    def _folders(self) -> Iterator[Path]:
+        """The folders of the stores, the open ones first: a bus has one store, or few."""
+        known = list(self._open)
+        yield from known
+        yield from (folder for folder in find_stores(self._data).values() if folder not in known)
+
+    def _read_bodies(self, folder: Path, uid: str, size: int) -> Iterator[tuple[bytes, str]]:
+        """The bodies of this size that the message, or a tapped copy of it, has."""
+        with self._lock:
+            if folder not in self._open:
+                self._open[folder] = connect_read_only(folder / DATABASE_NAME)
+            found = self._open[folder].execute(_FOUND, (uid, size)).fetchall()
+        for data, file, media in found:
+            try:
+                yield data if file is None else body_file_of(folder, file).read(), media
+            except OSError:
+                continue  # it was pruned just now
+
+    def close(self) -> None:
+        """Closes all stores."""
+        while self._open:
+            self._open.popitem()[1].close()

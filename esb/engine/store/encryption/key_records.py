@@ -1,0 +1,89 @@
+"""The ids of the keys that a store's values may have. Without all of these keys the store is not opened."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from esb.engine.store.encryption.sealing import SealingConnection
+from esb.errors import StoreKeyMissing
+from esb.keys import Keys
+from esb.message.cipher import Cipher, KeyedCipher
+
+NO_KEY: Final = ""
+"""The id for plain values."""
+_WAS_USED: Final = "SELECT 1 FROM node WHERE seen IS NOT NULL UNION ALL SELECT 1 FROM message"
+
+
+class StoreKeys(Struct, frozen=True):
+    """The key for new values, and the keys that other values have until they are converted."""
+
+    current: str = NO_KEY
+    earlier: tuple[str, ...] = ()
+
+    @property
+    def needed(self) -> list[str]:
+        return [name for name in (self.current, *self.earlier) if name != NO_KEY]
+
+    def missing_in(self, keys: Keys) -> list[str]:
+        return [name for name in self.needed if keys.find(name) is None]
+
+
+def read_keys(db: sqlite3.Connection) -> StoreKeys:
+    """Also for a store of an older version, which has none."""
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'store_key'").fetchone() is None:
+        return StoreKeys()
+    rows = db.execute("SELECT id FROM store_key ORDER BY is_current DESC, id").fetchall()
+    return StoreKeys(rows[0][0], tuple(name for (name,) in rows[1:])) if rows else StoreKeys()
+
+
+def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> None:
+    """Raises StoreKeyMissing. `cause` is the reason why the secret cannot be read."""
+    if not (missing := keys.missing_in(cipher.keys)):
+        return
+    needed = f"{file} is encrypted with the key {' and the key '.join(missing)}"
+    if not cipher.is_on:
+        raise StoreKeyMissing(f"{needed}, but {cause or '[bus] encrypt is not set'}; nothing was changed")
+    given = ", ".join(key.id for key in cipher.keys.all)
+    raise StoreKeyMissing(
+        f"{needed}, but the secret of [bus] encrypt has only {given}; nothing was changed."
+        " Add the missing key to the secret, on a line behind the new one"
+    )
+
+
+def unlock(db: sqlite3.Connection, cipher: Cipher, file: Path, cause: str = "") -> None:
+    """Lets a connection open the store's values. Raises StoreKeyMissing."""
+    keys = read_keys(db)
+    check_keys(keys, cipher, file, cause)
+    if isinstance(db, SealingConnection):
+        db.use(cipher, keys.current)
+        db.is_converting = bool(keys.earlier)
+
+
+def follow_store(db: sqlite3.Connection, cipher: Cipher) -> None:
+    """Makes a cipher seal with the key that the store names as its current one."""
+    if isinstance(cipher, KeyedCipher) and (key := cipher.keys.find(read_keys(db).current)) is not None:
+        cipher.use(Keys((key,)).with_others(cipher.keys))
+
+
+def make_current(db: SealingConnection) -> bool:
+    """Records the first key of the connection's cipher as the current one. True when rows have another one."""
+    before = read_keys(db)
+    if before.current == db.cipher.key_id:
+        return False
+    is_new = before.current == NO_KEY and db.execute(_WAS_USED).fetchone() is None
+    if not is_new:
+        db.execute("INSERT OR REPLACE INTO store_key VALUES (?, 0)", (before.current,))
+    db.execute("INSERT OR REPLACE INTO store_key VALUES (?, 1)", (db.cipher.key_id,))
+    db.execute("DELETE FROM conversion")
+    db.indexer, db.is_converting = db.cipher, not is_new
+    return not is_new
+
+
+def forget_earlier(db: sqlite3.Connection) -> None:
+    """Records that all values have the current key."""
+    db.execute("DELETE FROM store_key WHERE NOT is_current")
+    db.execute("DELETE FROM conversion")

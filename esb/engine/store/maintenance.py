@@ -1,0 +1,212 @@
+"""Maintenance of a running store: prunes expired rows, removes their files, and keeps the WAL and the file small."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import partial
+from math import inf
+from pathlib import Path
+from typing import Protocol
+
+from esb.engine.store import old_configs, old_records, retention, source_ids
+from esb.engine.store.hold_terms import read_held_routes
+from esb.engine.store.outbox.transaction import RunTransaction, Transaction
+from esb.engine.store.reader import Readers
+from esb.engine.store.retention import Pruned, RetentionTimes, WaitingParents
+from esb.engine.store.space_limit import SpaceLimit, SpaceRun
+from esb.engine.store.sqlite.migrations import last_row_numbers
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
+
+PRUNE_TIME_S = 60.0
+"""Seconds that one run of pruning takes at most."""
+RARE_INTERVAL_S = 3600.0
+"""Seconds between two runs of the hourly jobs."""
+MAX_WAL_BYTES = 8 * WAL_PAGES * PAGE_BYTES
+"""A WAL that has grown beyond this is emptied: some reader has kept it open for long."""
+IDLE_WAL_BYTES = 1_000_000
+"""A larger WAL is emptied when no message has arrived between two runs."""
+
+
+class RetentionRule(Protocol):
+    """How long a route's closed messages stay, in seconds. `space` is the limit of their bodies in bytes."""
+
+    @property
+    def body(self) -> float: ...
+
+    @property
+    def journey(self) -> float: ...
+
+    @property
+    def dead(self) -> float | None: ...
+
+    @property
+    def sent(self) -> float | None: ...
+
+    @property
+    def space(self) -> int | None: ...
+
+
+class StoreMaintenance:
+    """Prunes the store. `write` runs a function in a transaction, `run_outside` outside of any."""
+
+    def __init__(
+        self,
+        folder: Path,
+        readers: Readers,
+        write: RunTransaction,
+        run_outside: Callable[[Callable[[sqlite3.Connection], None]], Awaitable[None]],
+    ) -> None:
+        self._folder = folder
+        self._readers = readers
+        self._write = write
+        self._run_outside = run_outside
+        self._waiting_parents = WaitingParents()
+        self._hourly_at = -inf
+        self._id_deletion: AsyncIterator[None] | None = None
+        self._last_rows = (0, 0, 0)
+        self.space_limit = SpaceLimit(readers, write, self._waiting_parents)
+
+    async def run(
+        self,
+        retains: Mapping[str, RetentionRule],
+        id_lifetimes: Mapping[str, float],
+        now: float,
+        space: int | None,
+        *,
+        is_disk_full: bool,
+    ) -> Pruned:
+        """Prunes once. `id_lifetimes` are the lifetimes of source message ids, by source. `space` is the limit of the
+        store in bytes.
+
+        The WAL is emptied also when pruning fails: on a full disk that gives room again.
+        """
+        is_idle = False
+        try:
+            before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
+            is_idle = before == self._last_rows
+            limit = space or retention.default_space_bytes(self._folder)
+            pruned = await self._prune(retains, id_lifetimes, now, limit, is_disk_full)
+            if is_idle:
+                await self._run_outside(retention.release_cache)
+            return pruned
+        finally:
+            wal = self._folder / f"{DATABASE_NAME}-wal"
+            if wal.exists() and wal.stat().st_size > (IDLE_WAL_BYTES if is_idle else MAX_WAL_BYTES):
+                await self._run_outside(retention.checkpoint_wal)
+
+    async def _prune(
+        self,
+        retains: Mapping[str, RetentionRule],
+        id_lifetimes: Mapping[str, float],
+        now: float,
+        space: int,
+        is_disk_full: bool,
+    ) -> Pruned:
+        """Deletes everything that is over its time, and only then the oldest messages that do not fit."""
+        until = asyncio.get_running_loop().time() + PRUNE_TIME_S
+        holds, times = await self._readers.read(read_held_routes), await self._update_times(retains)
+        # Each statement respects the holds too, but would read all messages of such a route to find none.
+        keeps = {route: keep for route, keep in times.items() if route not in holds.values()}
+        pruned = Pruned()
+        for route in await self._readers.read(retention.routes_to_prune, keeps, now):
+            pruned += await self._prune_route(route, keeps[route], now, until)
+        await self._repeat(retention.delete_expired, until)
+        if abs(now - self._hourly_at) >= RARE_INTERVAL_S:
+            self._hourly_at = now
+            if self._id_deletion is None:
+                self._id_deletion = source_ids.delete_outlived(self._readers, self._write, id_lifetimes, now)
+            for name, item in retains.items():
+                if item.space is not None and item.space < space and name in keeps:
+                    pruned += await self._prune_to_size(name, item.space, until)
+            await self._trim_records(times, now, until)
+        await self._continue_id_deletion(until)
+        await self._prune_oldest_sent(keeps, space, now, until)
+        run = SpaceRun(list(keeps), space, now, until, holds=list(holds))
+        await self.space_limit.enforce(run, is_disk_full=is_disk_full)
+        await self._run_outside(retention.release_free_pages)
+        return pruned + run.pruned
+
+    async def _update_times(self, retains: Mapping[str, RetentionRule]) -> dict[str, RetentionTimes]:
+        """Saves the configured retention times. Returns the times of every route that the store knows."""
+        saved = await self._readers.read(retention.read_times)
+        keeps = {**saved, **{name: _retention_times(item) for name, item in retains.items()}}
+        if keeps != saved:
+            await self._write(partial(retention.save_times, times=keeps))
+        return dict.fromkeys(await self._readers.read(retention.known_routes), RetentionTimes()) | keeps
+
+    async def _repeat(self, delete_chunk: Callable[[Transaction], bool], until: float) -> None:
+        """Repeats a transaction while it returns True and there is time."""
+        while await self._write(delete_chunk) and asyncio.get_running_loop().time() < until:
+            pass
+
+    async def _continue_id_deletion(self, until: float) -> None:
+        """Goes on until the time is over. Nothing is pruned for space in such a run: the ids may make room enough."""
+        pages, self._id_deletion = self._id_deletion, None
+        if pages is not None:
+            async for _ in pages:
+                if asyncio.get_running_loop().time() > until:
+                    self._id_deletion = pages
+                    return
+
+    async def _trim_records(self, keeps: Mapping[str, RetentionTimes], now: float, until: float) -> None:
+        """Merges old accounting entries, and deletes old configurations and actions. An action stays at least as long
+        as any journey."""
+        accounts, size = await self._readers.read(old_records.read_accounts), old_records.CHUNK_ACCOUNTS
+        for at in range(0, len(accounts), size):
+            await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
+        if names := await self._readers.with_reader(
+            lambda reader: reader.query(old_configs.find_outdated), seconds=PRUNE_TIME_S
+        ):
+            await self._write(partial(old_configs.delete_configs, names=names))
+        age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])
+        before = now - age_s - (now - age_s) % old_records.ACTIONS_STEP_S
+        await self._repeat(partial(old_records.delete_actions, before=before), until)
+
+    async def _prune_route(self, route: str, keep: RetentionTimes, now: float, until: float) -> Pruned:
+        prune_bodies = partial(retention.prune_bodies, keep_sent=keep.sent_s > keep.body)
+        pruned = await self._prune_in_chunks(prune_bodies, route, now - keep.body, until)
+        await self._prune_in_chunks(retention.prune_sent, route, now - keep.sent_s, until)
+        pruned += await self._prune_in_chunks(retention.prune_journeys, route, now - keep.journey, until)
+        if keep.dead is not None:
+            pruned += await self._prune_in_chunks(retention.prune_held_messages, route, now - keep.dead, until)
+        return pruned
+
+    async def _prune_in_chunks(
+        self,
+        prune: Callable[[Transaction, str, float, WaitingParents], Pruned],
+        route: str,
+        before: float,
+        until: float,
+    ) -> Pruned:
+        pruned = Pruned()
+        while True:
+            chunk: Pruned = await self._write(
+                lambda transaction: prune(transaction, route, before, self._waiting_parents)
+            )
+            pruned = Pruned(pruned.bodies + chunk.bodies, pruned.journeys + chunk.journeys, chunk.more)
+            if not chunk.more or asyncio.get_running_loop().time() > until:
+                return pruned
+
+    async def _prune_to_size(self, route: str, space: int, until: float) -> Pruned:
+        """Prunes the oldest closed bodies of a route that has a limit of its own, until the others fit into it."""
+        before = await self._readers.with_reader(
+            lambda reader: reader.query(retention.body_cutoff, route, space), seconds=PRUNE_TIME_S
+        )
+        return Pruned() if before is None else await self._prune_in_chunks(retention.prune_bodies, route, before, until)
+
+    async def _prune_oldest_sent(
+        self, keeps: Mapping[str, RetentionTimes], space: int, now: float, until: float
+    ) -> None:
+        """Prunes records that have outlived the bodies of their messages while the store takes more than `space`."""
+        for route, keep in keeps.items():
+            prune = partial(retention.prune_sent, route=route, before=now - keep.body, parents=self._waiting_parents)
+            while keep.sent_s > keep.body and asyncio.get_running_loop().time() < until:
+                if await self._readers.read(retention.count_used_bytes) <= space or not (await self._write(prune)).more:
+                    break
+
+
+def _retention_times(rule: RetentionRule) -> RetentionTimes:
+    dead, sent = (None if time is None else float(time) for time in (rule.dead, rule.sent))
+    return RetentionTimes(float(rule.body), float(rule.journey), dead, sent)

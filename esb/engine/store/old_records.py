@@ -1,0 +1,72 @@
+"""Bounds the two records that outlive messages: the accounting is merged, and old actions are deleted."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+import msgspec
+
+from esb.admin.store.config_history import LOOKUP_CHANGE
+from esb.engine.store.journal_chain import read_records
+from esb.engine.store.journal_gaps import MIN_AGE_S, remove_records
+from esb.engine.store.old_configs import RETAINED_CHANGES
+from esb.engine.store.outbox.accounting import hour_of
+from esb.engine.store.outbox.transaction import Transaction
+
+HOURLY_HOURS = 100 * 24
+"""Hours after which the accounting is kept by day."""
+HISTORY_S = MIN_AGE_S
+"""Seconds after which the accounting keeps only sums, and actions may be deleted."""
+MIN_RETAINED_ACTIONS = 10_000
+"""The newest actions stay, whatever their age."""
+ACTIONS_STEP_S = 30 * 86400.0
+"""Actions leave in steps of this time, or of a tenth of the newest, because each removal adds an action."""
+CHUNK_ACCOUNTS, CHUNK_ACTIONS = 20, 2000
+"""Routes or targets, and actions, of one transaction."""
+
+_OWN = "book = :book AND name = :name"
+_IS_SUMMED = f"""hour < :summed_before AND hour / 24 < (SELECT max(hour) FROM account WHERE {_OWN}) / 24 AND NOT EXISTS
+(SELECT 1 FROM message WHERE accepted_at >= hour / 24 * 86400 AND accepted_at < (hour / 24 + 1) * 86400)"""
+"""Entries that go into the hour 0. The last day stays for the time of the last message, and a day with a message stays
+for the recount since a date."""
+_MERGED_HOUR = f"iif({_IS_SUMMED}, 0, hour - hour % 24)"
+_TO_MERGE = f"FROM account WHERE {_OWN} AND hour > 0 AND hour < :daily_before AND hour <> {_MERGED_HOUR}"
+_MERGE = f"""INSERT INTO account SELECT book, name, {_MERGED_HOUR}, entry, sum(n) {_TO_MERGE} GROUP BY 3, 4
+ON CONFLICT DO UPDATE SET n = n + excluded.n"""
+
+_IS_PLAN = "object LIKE 'plan %'"
+_IS_OLD = f"""rowid < min(
+    (SELECT (max(rowid) + 1 - ?1) / max(1, ?1 / 10) * max(1, ?1 / 10) FROM action),
+    coalesce((SELECT rowid FROM action WHERE at >= ?2 ORDER BY rowid LIMIT 1), 1 << 62)
+) AND (NOT {_IS_PLAN} OR (what = '{LOOKUP_CHANGE}' AND rowid < (
+    SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve'
+    ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
+)))"""
+_DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
+(SELECT substr(value, 6) FROM json_each(?) EXCEPT SELECT substr(object, 6) FROM action WHERE {_IS_PLAN})"""
+
+
+def read_accounts(db: sqlite3.Connection) -> list[tuple[str, str]]:
+    """Book and name of everything that the accounting counts."""
+    return db.execute("SELECT DISTINCT book, name FROM account_total").fetchall()
+
+
+def merge_accounting(transaction: Transaction, accounts: Sequence[tuple[str, str]]) -> None:
+    """Merges old entries by day, and very old ones into one. The sums stay."""
+    now = transaction.now
+    limits = {"daily_before": hour_of(now) - HOURLY_HOURS, "summed_before": hour_of(now - HISTORY_S) // 24 * 24}
+    for book, name in accounts:
+        given = {"book": book, "name": name, **limits}
+        if transaction.db.execute(_MERGE, given).rowcount:
+            transaction.db.execute(f"DELETE {_TO_MERGE}", given)
+
+
+def delete_actions(transaction: Transaction, before: float) -> bool:
+    """Deletes a chunk of the actions before this time; True when more may be left. Changes of the configuration and
+    their signatures stay, except those that only brought other rows of a lookup database."""
+    old = list(read_records(transaction.db, _IS_OLD, MIN_RETAINED_ACTIONS, before, limit=CHUNK_ACTIONS))
+    objects = [record.object for record in remove_records(transaction, old)] if old else []
+    if plans := [name for name in objects if name.startswith("plan ")]:
+        transaction.db.execute(_DELETE_PLANS, (msgspec.json.encode(plans).decode(),))
+    return len(old) == CHUNK_ACTIONS and bool(objects)

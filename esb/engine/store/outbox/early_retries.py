@@ -1,0 +1,49 @@
+"""Makes deliveries due before their next retry, to probe a target and when it works again."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+import msgspec
+
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.transaction import Transaction
+
+CIRCUIT_OPEN: Final = "circuit_open"
+"""A flag in the parameters of an attempt: the circuit breaker has put off the next one."""
+RETRY_AFTER: Final = "retry_after"
+"""Another flag: the target has set the time of the next one."""
+
+_LAST_ATTEMPT = """JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
+WHERE d.target = ? AND d.state = 'due' AND d.attempts > 0 AND d.due IS NOT NULL AND d.due > ?"""
+_PARAMS = opened("a.params")
+_DEFERRED = f"SELECT d.id FROM delivery d {_LAST_ATTEMPT} AND instr({_PARAMS}, ?) ORDER BY d.due LIMIT 1"
+_FAILED = f"""SELECT d.id FROM delivery d INDEXED BY delivery_tried {_LAST_ATTEMPT} AND d.id > ? AND a.at <= ?
+AND a.class IN ('transient', 'unknown', 'throttled', 'auth') AND NOT coalesce(instr({_PARAMS}, ?), 0)
+ORDER BY d.id LIMIT ?"""
+_MAKE_DUE = "UPDATE delivery SET due = ? WHERE id = ?"
+
+
+def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None:
+    """The row that the circuit breaker has put off for the longest time."""
+    found = db.execute(_DEFERRED, (target, now, _packed(CIRCUIT_OPEN))).fetchone()
+    return None if found is None else int(found[0])
+
+
+def release_probe(transaction: Transaction, target: str) -> None:
+    """Makes one row due that the circuit breaker has put off."""
+    transaction.db.execute(_MAKE_DUE, (transaction.now, next_deferred(transaction.db, target, transaction.now)))
+
+
+def release_failed(transaction: Transaction, target: str, until: float, after: int, limit: int) -> list[int]:
+    """Makes the oldest rows behind row `after` due that have last failed by `until`. Returns their numbers."""
+    given = (target, transaction.now, after, until, _packed(RETRY_AFTER), limit)
+    rows = [number for (number,) in transaction.db.execute(_FAILED, given)]
+    transaction.db.executemany(_MAKE_DUE, [(transaction.now, number) for number in rows])
+    return rows
+
+
+def _packed(flag: str) -> bytes:
+    """A flag as it stands in the stored parameters."""
+    return msgspec.msgpack.encode(flag) + msgspec.msgpack.encode(True)

@@ -1,0 +1,237 @@
+"""The queries of lanes, planning and the start: functions on a read-only connection."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Container, Mapping, Sequence, Sized
+from contextlib import closing
+from typing import Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers, read_sender_answer
+from esb.engine.store.outbox.accounting import IS_PROBE
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_values
+from esb.engine.store.outbox.transaction import iter_deliveries
+from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
+from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.plugin.remote_steps import Answer
+
+_DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
+AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
+_NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due > ?"
+_PLANNED = f"""SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
+CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, {body_table.content()}, b.media, b.size, m.parts,
+p.uid, m.part, m.last, m.trace, b.sha256 FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+LEFT JOIN message p ON p.id = m.parent"""
+_OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key' AND m.stage NOT GLOB 'fold*'
+AND m.stage NOT GLOB 'parts*' AND m.stage NOT GLOB 'remote*' AND m.id > ? ORDER BY m.id LIMIT ?"""
+_STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
+_BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
+_NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
+AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
+_REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, m.reason FROM message p
+JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part'
+AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
+_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
+AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
+_OLDEST = """SELECT min(at) FROM (
+SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
+ORDER BY due, id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
+SELECT m.accepted_at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND attempts > 0
+ORDER BY id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
+SELECT (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) = (g.state, g.route, g.target,
+g.fingerprint)) FROM held_group g WHERE g.state = 'parked' AND g.target = :t)"""
+
+
+MAX_REJECTED_PARTS = 200_000
+"""Rejected parts of one message that are returned with it."""
+
+
+class RowSet(Container[int], Sized, Protocol):
+    """The rows that a lane has in memory."""
+
+
+def read_due(
+    db: sqlite3.Connection, target: str, now: float, limit: int, in_hand: RowSet = frozenset(), size: int | None = None
+) -> tuple[list[StoredDelivery], bool]:
+    """Reads rows that are due and not in `in_hand`, in due order, `limit` at most, and whether more are left. The
+    bodies read are no more than `size` bytes and one row."""
+    found = sorted(select_rows(db, "place, id", _DUE, (target, now, limit + len(in_hand) + 1)))
+    fresh = [number for _, number in found if number not in in_hand]
+    rows: list[StoredDelivery] = []
+    bytes_read = 0
+    with closing(iter_deliveries(db, fresh[:limit])) as deliveries:
+        for row in deliveries:
+            rows.append(row)
+            bytes_read += 0 if row.content is None else row.size
+            if size is not None and bytes_read >= size:
+                return rows, row.row != fresh[-1]
+    return rows, len(fresh) > limit
+
+
+def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:
+    """The first due time later than `after`."""
+    found: float | None = db.execute(_NEXT_DUE, (target, after)).fetchone()[0]
+    return found
+
+
+def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
+    """The acceptance time of the oldest message that waits for this target."""
+    found: float | None = db.execute(_OLDEST, {"t": target}).fetchone()[0]
+    return found
+
+
+def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    """Messages whose planning is not finished, in order. A released one is planned with the current configuration."""
+    return _open_messages(db, db.execute(_OPEN, (after, limit)).fetchall(), file)
+
+
+def read_staged(
+    db: sqlite3.Connection, kind: str, limit: int, after: int, file: Callable[[str], BodyFile]
+) -> list[OpenMessage]:
+    """Messages that wait before a step of this kind, in order."""
+    return _open_messages(db, db.execute(_STAGED, (f"{kind}:*", after, limit)).fetchall(), file)
+
+
+def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
+    """Row, route and time of the messages that sources brought last, behind the row `after`, the newest first."""
+    return db.execute(_NEWEST, (after, limit)).fetchall()
+
+
+def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    """Messages with their bytes, ready to be planned, the newest first."""
+    return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), file)
+
+
+def messages_with_answers(
+    db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile], parts: int = 200
+) -> list[OpenMessage]:
+    """Stored messages with all answers that they and their first parts have had, to be planned once more by any
+    configuration."""
+    found = stored_messages(db, rows, file)
+    return [replace(message, recorded=read_recorded_answers(db, message.row, parts)) for message in found]
+
+
+def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str], BodyFile]) -> OpenMessage | None:
+    """One such message by its uid; None when it is not known (any more)."""
+    found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
+    return None if found is None else messages_with_answers(db, found, file)[0]
+
+
+def _open_messages(db: sqlite3.Connection, rows: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    answers = read_answers(db, [row[0] for row in rows])
+    return [_open_message(row, answers.get(row[0], {}), file) for row in rows]
+
+
+def _open_message(
+    row: Row, answers: Mapping[int, Mapping[str, Answer]], file: Callable[[str], BodyFile]
+) -> OpenMessage:
+    return OpenMessage(
+        row=row[0],
+        uid=row[1],
+        made=row[2],
+        route=row[3],
+        caller=row[4],
+        accepted_at=row[5],
+        stage=row[6],
+        headers=unpack_texts(row[7]),
+        source=unpack_values(row[8]),
+        config_hash=row[9],
+        body=row[10],
+        body_file=None if row[11] is None else file(row[11]),
+        media=row[12] or "",
+        size=row[13] or 0,
+        parts_done=row[14],
+        parent=row[15],
+        part=row[16],
+        last=bool(row[17]),
+        trace=row[18] or b"",
+        answers=answers,
+        body_sha256=row[19],
+    )
+
+
+def message_state(db: sqlite3.Connection, uid: str) -> MessageStatus | None:
+    """The state of a message; None when it is not known (any more)."""
+    found = db.execute(
+        f"SELECT state, reason, stage, parts, {HAS_RECIPIENTS}, route FROM message m WHERE uid = ?", (uid,)
+    ).fetchone()
+    if found is None:
+        return None
+    state, reason, stage, parts, goes, route = found
+    return MessageStatus(state, reason, stage, parts, bool(goes), route)
+
+
+def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
+    """The status of a message for its sender; None when there is none (any more)."""
+    found = db.execute("SELECT route, caller, state, id FROM message WHERE uid = ?", (uid,)).fetchone()
+    if found is None:
+        return None
+    route, caller, state, number = found
+    return SenderStatus(route, caller, state, read_sender_answer(db, number))
+
+
+def rejected_parts(
+    db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes]
+) -> list[tuple[int | None, bytes, str]]:
+    """The parts of a message that no target gets, in order: line, raw document, reason.
+
+    They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
+    """
+    rows = db.execute(f"{_REJECTED} LIMIT ?", (uid, MAX_REJECTED_PARTS))
+    found = [
+        (_part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)
+        for _, trace, data, file, sha256, reason in rows
+    ]
+    more = (
+        db.execute(_COUNT_REJECTED, (uid,)).fetchone()[0] - MAX_REJECTED_PARTS
+        if len(found) == MAX_REJECTED_PARTS
+        else 0
+    )
+    if more > 0:
+        found.append((None, b"", f"and {more} more, which are not in this file: esb quarantine export"))
+    return found
+
+
+def _part_line(trace: bytes | None) -> int | None:
+    """The line of a part in the whole input, from its decision log."""
+    part = unpack_values(trace).get("part")
+    line: int | None = None if part is None else part[3]
+    return line
+
+
+def body_sha256(db: sqlite3.Connection, file: str) -> bytes | None:
+    """The SHA-256 with which the body in this file was accepted. The file has the number of its row."""
+    found = db.execute("SELECT sha256 FROM body WHERE id = ?", (int(file),)).fetchone()
+    return None if found is None else found[0]
+
+
+def body_file_names(db: sqlite3.Connection) -> set[str]:
+    """The names of all bodies that are files."""
+    return {name for (name,) in db.execute("SELECT file FROM body WHERE file IS NOT NULL")}
+
+
+def definition(db: sqlite3.Connection, name: str) -> bytes | None:
+    """A definition by its hash."""
+    found = db.execute("SELECT body FROM definition WHERE hash = ?", (name,)).fetchone()
+    return None if found is None else bytes(found[0])
+
+
+def pauses(db: sqlite3.Connection) -> list[StoredPause]:
+    """The pauses that are in force, with their reasons."""
+    return [StoredPause(*row) for row in db.execute("SELECT scope, name, reason, until, by FROM pause ORDER BY 1, 2")]
+
+
+def waiting_by_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
+    """Rows and bytes that wait, by target."""
+    return {name: (rows, size) for name, rows, size in db.execute("SELECT target, rows, bytes FROM waiting")}
+
+
+def crash_counts(db: sqlite3.Connection, since: float) -> dict[tuple[str, str], int]:
+    """How often the process died with a source message id or body in progress."""
+    rows = db.execute("SELECT kind, key, n FROM crash WHERE at >= ?", (since,))
+    return {(kind, key): n for kind, key, n in rows}

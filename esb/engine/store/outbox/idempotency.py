@@ -1,0 +1,380 @@
+"""Idempotency keys and source message ids: read and written in the transaction of the message that they protect, so
+that a repeat is never accepted twice."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import chain, islice
+
+from msgspec.structs import replace
+
+from esb.engine.store.encryption import key_names
+from esb.engine.store.encryption.key_names import stored_name, stored_names
+from esb.engine.store.encryption.sealing import cipher_of, read_stored
+from esb.engine.store.outbox.rows import HELD_STATES, Draft, fingerprint
+from esb.engine.store.outbox.same_json import is_same_json, stored_body
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import Acceptance, MessageState, Stored
+from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
+from esb.errors import Busy, Conflict
+from esb.message.ids import derived_uid
+
+SOURCE_ID_SCOPE = key_names.SOURCE_ID_SCOPE
+SOURCE_ID_LIFETIME_S = 90 * 86400.0
+"""Seconds for which a source message id is kept, unless its source declares a lifetime (`source_ids.py`)."""
+IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
+"""The condition of the ledger's index by uid, word for word: SQLite uses the index only then. Source message ids are
+found by `message_row`."""
+
+DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unmatched"}
+"""The state of a duplicate that is kept."""
+
+_FIND = """SELECT l.sha256, l.message, coalesce(m.state, l.state), l.answer_body, l.expires, coalesce(m.id, 0)
+FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
+_KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
+_WRITE = BulkInsert(
+    "ledger (scope, key, sha256, message, message_row, expires)",
+    """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
+message_row = excluded.message_row, state = 'open', answer_body = NULL, expires = excluded.expires""",
+)
+_END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND"
+_END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
+_END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
+_REPLY = f"""UPDATE ledger SET answer_body = :value
+WHERE (message = :key AND {IS_KEY}) OR message_row = (SELECT id FROM message WHERE uid = :key)"""
+
+ScopedKey = tuple[str, str]
+KeyRow = tuple[str, str, bytes, str, int | None, float]
+
+
+def key_scope(route: str, caller: str) -> str:
+    """The scope of idempotency keys: route and caller, so that no caller reads another's reply."""
+    return f"once:{route}:{caller}"
+
+
+def sender_key_scope(route: str, caller: str) -> str:
+    """The scope of the sender's own keys, where the route has an idempotency key beside them."""
+    return f"sent:{route}:{caller}"
+
+
+def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
+    """The keys by which an acceptance is recognised: its source message id, the sender's own key, its idempotency
+    key."""
+    found: list[ScopedKey] = []
+    if acceptance.source_id is not None and _needs_id_row(acceptance):
+        found.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.source_id}"))
+    if acceptance.sender_key is not None:
+        found.append((sender_key_scope(acceptance.message.route, acceptance.message.caller), acceptance.sender_key))
+    if acceptance.key is not None:
+        found.append((key_scope(acceptance.message.route, acceptance.message.caller), acceptance.key))
+    return found
+
+
+def _needs_id_row(acceptance: Acceptance) -> bool:
+    """Whether the source message id is saved. With a position it is only needed where duplicates of a key are kept: it
+    tells them from a message that is read again."""
+    return acceptance.position is None or (acceptance.key is not None and acceptance.duplicate != "answer")
+
+
+def behind_refused() -> Busy:
+    """The refusal of a message that must not overtake an earlier one."""
+    return Busy("an earlier message of its batch is not stored", retry_after=1.0)
+
+
+def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+    """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
+    _use_stored_spellings(transaction, drafts)
+    all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
+    names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
+    if names and cipher_of(transaction.db).is_on:
+        stored = iter(names := stored_names(transaction.db, names))
+        all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
+    known = _known_keys(transaction, names)
+    if not known and len(set(names)) == len(names):
+        now = transaction.now
+        _WRITE.insert(
+            transaction.db,
+            [_entry(item, name, now) for item, keys in zip(drafts, all_keys, strict=True) for name in keys],
+        )
+        return list(drafts)
+    fresh: list[Draft] = []
+    inside: dict[ScopedKey, Draft] = {}
+    rows: list[KeyRow] = []
+    refused: set[object] = set()
+    for item, keys in zip(drafts, all_keys, strict=True):
+        acceptance = item.acceptance
+        if item.after is not None and item.after in refused:
+            item.outcome = behind_refused()
+            refused.add(item.future)
+            continue
+        if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
+            fresh.append(item)
+            continue
+        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, keys, inside)
+        item.outcome = item.outcome if first is None else first
+        if isinstance(first, Conflict):
+            refused.add(item.future)
+            continue
+        if first is not None and acceptance.duplicate != "answer" and not _is_redelivered(transaction, keys, inside):
+            first = item.outcome = _keep_duplicate(transaction, item, first, acceptance)
+            fresh.append(item)
+        if first is None:
+            fresh.append(item)
+            inside.update(dict.fromkeys(keys, item))
+            known.update(keys)
+        # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
+        saved = [name for name in keys if first is None or (len(keys) > 1 and name[0] == SOURCE_ID_SCOPE)]
+        rows += [_entry(item, name, transaction.now) for name in saved]
+    _WRITE.insert(transaction.db, rows)
+    return fresh
+
+
+def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Gives a message the key under which the other format of the configuration has stored it. Format 1 tells `1.1`
+    from `1.10`, so there only the same bytes are the same message."""
+    for item in drafts:
+        if (acceptance := item.acceptance) is None or (other := acceptance.other_key) is None:
+            continue
+        name = (key_scope(acceptance.message.route, acceptance.message.caller), other)
+        payload = stored_payload(transaction, name)
+        if payload is not None and (acceptance.is_by_value or payload == acceptance.payload):
+            item.acceptance = replace(acceptance, key=other)
+
+
+def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
+    """The SHA-256 with which this store, or another node of its group, has a key. None for a new or expired one."""
+    for holder in ("ledger", "keyring"):
+        query = f"SELECT sha256, expires FROM {holder} WHERE scope = ? AND key = ?"
+        found = transaction.db.execute(query, stored_name(transaction.db, name, holder)).fetchone()
+        if found is not None and not transaction.is_expired(found[1]):
+            return bytes(found[0] or b"")
+    return None
+
+
+def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
+    """The given keys that are on disk, expired ones included. Most are new, and need no query of their own."""
+    known: set[ScopedKey] = set()
+    for at in range(0, len(keys), MAX_STATEMENT_ROWS):
+        size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
+        known.update(read_stored(transaction.db, _KNOWN.format(values_clause(2, size)), values))
+    return known
+
+
+def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Saves the positions of the sources, also for a message that was a duplicate."""
+    for item in drafts:
+        acceptance = item.acceptance
+        if acceptance is not None and acceptance.checkpoint is not None and isinstance(item.outcome, Stored):
+            source, position = acceptance.checkpoint
+            cursor_table.save(transaction.db, source, "", position)
+
+
+def _find_first(
+    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], inside: dict[ScopedKey, Draft]
+) -> Stored | Conflict | None:
+    """The first message with one of these keys, in this batch or on disk; None for a new one."""
+    for name in keys:
+        first = inside.get(name)
+        if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
+            is_other = name[0] != SOURCE_ID_SCOPE and first.acceptance.payload != acceptance.payload
+            if is_other and not is_same_json(
+                transaction.db, first.acceptance.message.body, acceptance.message.body, by_value=acceptance.is_by_value
+            ):
+                return _conflict(transaction, name)
+            return Stored(
+                uid=first.outcome.uid, duplicate=True, state=first.outcome.state, message=first.outcome.message
+            )
+        found = transaction.db.execute(_FIND, name).fetchone()
+        if found is None or transaction.is_expired(found[4]):
+            continue
+        is_other = name[0] != SOURCE_ID_SCOPE and found[0] != acceptance.payload
+        if is_other and not is_same_json(
+            transaction.db,
+            stored_body(transaction.db, found[1]),
+            acceptance.message.body,
+            by_value=acceptance.is_by_value,
+        ):
+            return _conflict(transaction, name)
+        return Stored(uid=found[1], duplicate=True, state=found[2], answer=found[3], message=found[5])
+    return None
+
+
+def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], inside: Mapping[ScopedKey, Draft]) -> bool:
+    """Whether a source repeats a message that it has not acknowledged yet. The repeat completes the first read and is
+    no duplicate."""
+    name = keys[0]
+    return name[0] == SOURCE_ID_SCOPE and (name in inside or transaction.db.execute(_FIND, name).fetchone() is not None)
+
+
+def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, acceptance: Acceptance) -> Stored:
+    """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
+    row, uid = item.messages[0][:2]
+    _change_uid(item, derived_uid(uid, "repeat", transaction.node, str(row)))
+    _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], f"duplicate of message {first.uid}")
+    _, uid, *rest = item.messages[0]
+    return Stored(uid=uid, duplicate=True, is_own_message=True, state=rest[10], message=row)
+
+
+def _conflict(transaction: Transaction, name: ScopedKey) -> Conflict:
+    key = cipher_of(transaction.db).open_text(name[1])
+    return Conflict(f"the key {key!r:.80} was already used with another payload")
+
+
+def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
+    """The row of one key of a message."""
+    acceptance, (scope, key) = item.acceptance, name
+    assert acceptance is not None
+    assert isinstance(item.outcome, Stored)
+    if scope != SOURCE_ID_SCOPE:
+        return scope, key, acceptance.payload, item.outcome.uid, None, now + acceptance.once_for
+    lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
+    return scope, key, acceptance.payload, item.outcome.uid, item.outcome.message or None, now + lifetime_s
+
+
+def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
+    """Handles a uid that is already on disk, after a batch failed because of it. True when the draft is a duplicate.
+
+    A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
+    new one gets another uid. Any other uid names one message: the draft is its duplicate, and nothing is written.
+    """
+    acceptance = item.acceptance
+    if acceptance is None:
+        return False
+    uid = acceptance.message.uid
+    found = transaction.db.execute("SELECT id, state FROM message WHERE uid = ?", (uid,)).fetchone()
+    if found is None:
+        return False
+    if acceptance.key is None:
+        item.outcome = Stored(uid=uid, duplicate=True, state=found[1], message=found[0])
+        return True
+    known = transaction.db.execute(_FIND, stored_name(transaction.db, keys_of(acceptance)[-1])).fetchone()
+    if known is None or transaction.is_expired(known[4]):
+        _change_uid(item, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
+    return False
+
+
+def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Mapping[int, str]:
+    """Applies the idempotency keys of messages that drafts hand to other routes.
+
+    A known one is not made again, or is kept as the route says; one with another body needs attention; new ones get
+    their keys written. The reason is noted at the message that would have made it. Returns these reasons, by row, for
+    messages that are in no draft.
+    """
+    notes: dict[int, str] = {}
+    for item in drafts:
+        for once in item.handover_keys or ():
+            place = next((index for index, row in enumerate(item.messages) if row[1] == once.uid), None)
+            if place is None:
+                continue  # it was removed with the message that would have handed it on
+            name = (key_scope(once.route, once.caller), once.key)
+            if once.former_key is not None and stored_payload(transaction, (name[0], once.former_key)) is not None:
+                name = (name[0], once.former_key)
+            found = transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone()
+            known = found is not None and not transaction.is_expired(found[4])
+            uid = once.uid
+            if known and found[0] == once.payload and once.duplicate == "answer":
+                reason = f"duplicate: route {once.route} has the key {once.key!r:.80} already"
+                _remove_message(transaction, item, place, reason, notes)
+                continue
+            if known or transaction.db.execute("SELECT 1 FROM message WHERE uid = ?", (uid,)).fetchone() is not None:
+                uid = derived_uid(uid, "again", transaction.node, str(item.messages[place][0]))
+                _set_uid(item, place, uid)
+            if known:
+                same = found[0] == once.payload
+                state = DUPLICATE_STATES[once.duplicate] if same else "quarantined"
+                kind = "duplicate" if same else "conflict with another body"
+                _end_message(
+                    transaction, item, place, state, f"{kind}: message {found[1]} had the key {once.key!r:.80} first"
+                )
+                continue
+            save_key(transaction, name, once.payload, uid, once.lifetime_s)
+    return notes
+
+
+def _end_message(transaction: Transaction, item: Draft, place: int, state: str, reason: str) -> None:
+    """Ends a message of the draft in this state, with its body and without its deliveries and hand-overs."""
+    row = item.messages[place][0]
+    while (child := next((at for at, made in enumerate(item.messages) if made[3] == row), None)) is not None:
+        _remove_message(transaction, item, child, "", {})
+    cells = list(item.messages[place])
+    cells[11:16] = ["", state, reason, 0, 0]
+    cells[22:24] = [fingerprint(reason) if state in HELD_STATES else None, transaction.now]
+    item.messages[place] = tuple(cells)
+    notices = [(at, None if at == row else answer, target) for at, answer, target in item.reply_notices or ()]
+    item.reply_notices = notices or None
+    bodies = {delivery[9] for delivery in item.deliveries if delivery[1] == row}
+    _remove_deliveries(transaction, item, row, bodies - {cells[16]})
+
+
+def _remove_deliveries(transaction: Transaction, item: Draft, message: int, bodies: set[int]) -> None:
+    """Removes a message's deliveries, and these bodies, from the draft."""
+    files = {row[5] for row in item.bodies if row[0] in bodies and row[5] is not None}
+    transaction.removed_files += files
+    item.body_files = None if item.body_files is None else [name for name in item.body_files if name not in files]
+    item.bodies = [row for row in item.bodies if row[0] not in bodies]
+    item.deliveries = [row for row in item.deliveries if row[1] != message]
+    item.rows[:] = [row for row in item.rows if row.message != message]
+
+
+def _remove_message(transaction: Transaction, item: Draft, place: int, reason: str, notes: dict[int, str]) -> None:
+    """Removes the rows of a message, and of the messages that it hands on, from the draft. The row is as
+    `rows.add_message` built it."""
+    removed = item.messages.pop(place)
+    _remove_deliveries(
+        transaction, item, removed[0], {removed[16], *(row[9] for row in item.deliveries if row[1] == removed[0])}
+    )
+    item.business_keys = (
+        None if item.business_keys is None else [row for row in item.business_keys if row[2] != removed[0]]
+    )
+    maker = next((index for index, row in enumerate(item.messages) if row[0] == removed[3]), None)
+    if maker is None:
+        notes[removed[3]] = reason
+    else:
+        cells = list(item.messages[maker])
+        cells[13] = cells[13] or reason
+        item.messages[maker] = tuple(cells)
+    while (child := next((at for at, row in enumerate(item.messages) if row[3] == removed[0]), None)) is not None:
+        _remove_message(transaction, item, child, reason, notes)
+
+
+def _change_uid(item: Draft, uid: str) -> None:
+    """Gives the draft's own message another uid."""
+    _set_uid(item, 0, uid)
+    if isinstance(item.outcome, Stored):
+        before = item.outcome
+        item.outcome = Stored(uid=uid, state=before.state, message=before.message, deliveries=before.deliveries)
+
+
+def _set_uid(item: Draft, place: int, uid: str) -> None:
+    row, _, *rest = item.messages[place]
+    item.messages[place] = (row, uid, *rest)
+    for delivery in item.rows:
+        if delivery.message == row:
+            delivery.uid = uid
+
+
+def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
+    """Gives a key to the message with this uid."""
+    name = stored_name(transaction.db, name)
+    _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s)])
+
+
+def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
+    """Saves the reply of a message for duplicates of its key."""
+    transaction.db.execute(_REPLY, {"value": data, "key": uid})
+
+
+def save_end_states(transaction: Transaction, rows: bytes) -> None:
+    """Saves the end of messages, before their rows (a JSON array) are pruned."""
+    transaction.db.execute(_END_OF_KEYS, (rows,))
+    transaction.db.execute(_END_OF_SOURCE_IDS, (rows,))
+
+
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes keys that have expired, `limit` at most."""
+    gone = transaction.db.execute(
+        "DELETE FROM ledger WHERE (scope, key) IN (SELECT scope, key FROM ledger WHERE expires <= ? LIMIT ?)",
+        (transaction.now, limit),
+    )
+    return gone.rowcount

@@ -1,0 +1,283 @@
+"""The life of a message in the store: it is accepted with its deliveries, and their outcomes are settled."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from esb.engine.staged.store import replies, responses, step_requests
+from esb.engine.store.encryption.sealing import cipher_of, run_sealed
+from esb.engine.store.outbox import idempotency, ordering, positions, sent_records
+from esb.engine.store.outbox.accounting import HOUR_S, WAITING_STATES
+from esb.engine.store.outbox.rows import (
+    END_SEVERITY,
+    ENDED_IN_PLANNING,
+    STATE_BY_SEVERITY,
+    Draft,
+    Row,
+    fingerprint,
+    pack,
+)
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import (
+    AWAITED_ORIGINS,
+    AttemptRecord,
+    Settlement,
+    SettlementResult,
+    StoredDelivery,
+    is_slip,
+)
+from esb.features.shadow import shadow_answers
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
+from esb.plugin.remote_steps import Answer
+
+_ids = msgspec.json.Encoder().encode
+
+FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
+"""Failed attempts of one delivery that are stored in full: the first ones and the last ones. All are counted."""
+
+_DELIVER = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', crashes = 0,
+ended_at = ?, {} AND state IN ('due', 'forwarded') AND line IS NULL"""
+_WITH_ONE_NOTE = _DELIVER.format("note = ? WHERE id IN (SELECT value FROM json_each(?))")
+_WITH_NOTES = _DELIVER.format(
+    "note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
+)
+_BROUGHT = "UPDATE delivery SET holder = ? WHERE id IN (SELECT value FROM json_each(?))"
+_DONE = """UPDATE message SET state = 'done', open = 0, worst = 3, closed_at = ?
+WHERE id IN (SELECT value FROM json_each(?)) AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
+_SHRINK = """UPDATE message SET open = open - :n, worst = max(worst, 3),
+closed_at = CASE WHEN open = :n THEN :now END, state = CASE WHEN open > :n THEN 'open'
+WHEN worst <= 3 THEN 'done' WHEN worst = 4 THEN 'expired' ELSE 'dead' END
+WHERE id IN (SELECT value FROM json_each(:ids)) AND open >= :n AND state = 'open' AND stage = ''"""
+_NOT_DONE = "SELECT id, state FROM message WHERE id IN (SELECT value FROM json_each(?)) AND state <> 'done'"
+_FOUND = """SELECT d.state, d.attempts, d.line, d.order_key, d.size, m.accepted_at, m.open, m.worst, m.state, m.stage,
+m.route, d.target FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_SETTLE = """UPDATE delivery SET state = ?, due = ?, attempts = attempts + ?, crashes = 0,
+maybe_sent = max(maybe_sent, ?), error = ?, note = ?, fingerprint = ?, ended_at = ?,
+batch = CASE WHEN ? THEN '' ELSE batch END WHERE id = ?"""
+_OPEN = """UPDATE message SET open = ?, worst = ?,
+closed_at = CASE WHEN closed_at IS NULL THEN NULL ELSE coalesce(?, closed_at) END WHERE id = ?"""
+_MESSAGE = "UPDATE message SET open = ?, worst = ?, state = ?, closed_at = ? WHERE id = ?"
+_ATTEMPT = """INSERT OR REPLACE INTO attempt (delivery, n, at, node, class, code, place, params, ms)
+VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+
+RESULTS: Mapping[str, SettlementResult] = {
+    state: SettlementResult(state=state) for state in ("open", *STATE_BY_SEVERITY)
+}
+
+
+class ConcurrentChange(Exception):
+    """Rows were not as the fast path expects; they are settled one by one."""
+
+
+def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Inserts new messages with everything they cause. A duplicate gets its outcome and writes nothing."""
+    fresh = idempotency.register(transaction, positions.without_repeats(transaction, drafts))
+    idempotency.register_handovers(transaction, fresh)
+    ordering.assign_places(transaction.db, fresh)
+    idempotency.save_checkpoints(transaction, drafts)
+    positions.save_positions(transaction, drafts)
+    if fresh:
+        transaction.insert(fresh)
+
+
+def is_simple_delivered(item: Settlement) -> bool:
+    """Whether a settlement is "delivered", with nothing else to write than its note and its sent record."""
+    return (
+        item.state == "delivered"
+        and item.reply is None
+        and item.answer is None
+        and item.shadow_answer is None
+        and item.attempt is None
+        and item.counts
+        and not item.late
+        and item.delivery.order_key is None
+        and not item.delivery.is_slip_stop
+        and RESPONSE_ROUTE_KEY not in item.delivery.values
+        and "\0" not in item.note  # SQLite cuts a JSON text there
+    )
+
+
+def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> list[SettlementResult]:
+    """Settles many plain deliveries at once. Raises ConcurrentChange when one of them has ended otherwise meanwhile."""
+    db, rows = transaction.db, [item.delivery for item in items]
+    notes = {item.delivery.row: item.note for item in items}
+    if len(set(notes.values())) == 1:
+        changed = db.execute(_WITH_ONE_NOTE, (transaction.now, items[0].note, _ids(list(notes))))
+    else:
+        if (cipher := cipher_of(db)).is_on:  # SQLite would call back for each note
+            notes = {row: cipher.seal_text(note) for row, note in notes.items()}
+        changed = run_sealed(db, _WITH_NOTES, (transaction.now, _ids(notes).decode()))
+    if changed.rowcount != len(rows):
+        raise ConcurrentChange
+    record_nodes(transaction, rows)
+    sent_records.save_records(transaction, items)
+    alone = [row.message for row in rows if row.is_only]
+    if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
+        raise ConcurrentChange
+    left = _close_messages(transaction, rows) if len(alone) < len(rows) else {}
+    _count_delivered(transaction, rows, left)
+    if not left:
+        return [RESULTS["done"]] * len(rows)
+    return [RESULTS[left.get(row.message, "done")] for row in rows]
+
+
+def record_nodes(transaction: Transaction, rows: Sequence[StoredDelivery]) -> None:
+    """Records which other nodes have delivered some of these rows."""
+    nodes: dict[str, list[int]] = {}
+    for row in rows:
+        if row.delivered_by:
+            nodes.setdefault(row.delivered_by, []).append(row.row)
+    for node, numbers in nodes.items():
+        transaction.db.execute(_BROUGHT, (node, _ids(numbers)))
+
+
+def _close_messages(transaction: Transaction, rows: Sequence[StoredDelivery]) -> dict[int, str]:
+    """Updates messages with several deliveries; returns the states of the messages that are not done now."""
+    counts: dict[int, int] = {}
+    for row in rows:
+        if not row.is_only:
+            counts[row.message] = counts.get(row.message, 0) + 1
+    by_count: dict[int, list[int]] = {}
+    for message, n in counts.items():
+        by_count.setdefault(n, []).append(message)
+    left: dict[int, str] = {}
+    for n, messages in by_count.items():
+        ids = _ids(messages)
+        changed = transaction.db.execute(_SHRINK, {"n": n, "now": transaction.now, "ids": ids})
+        if changed.rowcount != len(messages):
+            raise ConcurrentChange
+        left.update(transaction.db.execute(_NOT_DONE, (ids,)).fetchall())
+    return left
+
+
+def _count_delivered(transaction: Transaction, rows: Sequence[StoredDelivery], left: Mapping[int, str]) -> None:
+    """Writes the accounting of plain deliveries."""
+    entries = transaction.entries
+    sizes: defaultdict[tuple[str, float], list[int]] = defaultdict(list)
+    for row in rows:
+        sizes[row.target, row.accepted_at // HOUR_S].append(row.size)
+    for (target, hour), alike in sizes.items():
+        entries.add_delivery(target, hour * HOUR_S, "delivered", len(alike))
+        entries.add_waiting(target, -len(alike), -sum(alike))
+    closed = {row.message: row for row in rows if left.get(row.message) != "open"}
+    ends = Counter([(row.route, row.accepted_at // HOUR_S, left.get(row.message, "done")) for row in closed.values()])
+    for (route, hour, state), count in ends.items():
+        entries.add_message(route, hour * HOUR_S, state, count)
+
+
+def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
+    """Settles one outcome with everything that follows: attempt, message, order key, reply. Settling twice changes
+    nothing."""
+    row = item.delivery
+    found = transaction.db.execute(_FOUND, (row.row,)).fetchone()
+    if found is None:
+        return SettlementResult(state="done")
+    state, attempts, line, key, size, accepted_at = found[:6]
+    if state not in WAITING_STATES or (item.counts and attempts > row.attempts) or found[11] != row.target:
+        return SettlementResult(state=found[8], is_outdated=state == "due")
+    after = state if item.state == "due" and state == "parked" else item.state
+    ended = transaction.now if after in END_SEVERITY else None
+    mark = _fingerprint(item) if after in ("dead", "parked") else None
+    # Only the head of a line has a due time: a follower that comes back untried waits for its turn.
+    due = (
+        item.due
+        if after == "due" and (line is None or ordering.is_head(transaction.db, row.row, row.target, key))
+        else None
+    )
+    error = item.reason if after == item.state else "parked during the delivery"
+    given = (after, due, item.counts, item.maybe_sent, error, item.note, mark, ended, item.leaves_batch, row.row)
+    transaction.db.execute(_SETTLE, given)
+    record_nodes(transaction, (row,))
+    sent_records.save_records(transaction, (item,))
+    if item.attempt is not None:
+        record_attempt(transaction, row.row, item.attempt)
+    transaction.entries.change_state(row.target, accepted_at, size, state, after)
+    promoted = _update_line(transaction, item, after, key) if line is not None else []
+    fate = found[8] if ended is None else _close_delivery(transaction, row, after, found)
+    if item.shadow_answer is not None and ended is not None:
+        shadow_answers.save_answer(transaction, item.shadow_answer, row.uid)
+    if RESPONSE_ROUTE_KEY in row.values:
+        responses.pass_on(transaction, item, after)
+    if item.answer is not None:
+        step_requests.save_answer(transaction, row, item.answer)
+    if item.reply is not None and (item.decides or fate == "done"):
+        idempotency.save_reply(transaction, row.uid, item.reply)
+        if row.made in AWAITED_ORIGINS or (row.made == "source" and row.expires is None):
+            answer = (
+                replies.answer_from_reply(item.reply)
+                if after == "delivered"
+                else Answer(reason=f"{after}: {item.reason}")
+            )
+            transaction.reply_notices.append((row.message, answer, row.target))
+    return SettlementResult(state=fate, promoted=promoted)
+
+
+def _fingerprint(item: Settlement) -> str:
+    cause = "" if item.attempt is None else f"{item.attempt.kind} {item.attempt.code}"
+    return fingerprint(item.reason, cause)
+
+
+def _update_line(transaction: Transaction, item: Settlement, after: str, key: str) -> list[StoredDelivery]:
+    """Updates the line of the order key: the next delivery is released, or parked behind a stuck one."""
+    row = item.delivery
+    if after == "due":
+        return []
+    if after in ("dead", "parked") and (item.when_stuck != "skip" or is_slip(key)):
+        if item.when_stuck == "park-key" and not is_slip(key):
+            ordering.park_line(transaction, row.row, row.target, key)
+        return []
+    return ordering.leave_line(transaction, row.row, row.target, key)
+
+
+def _close_delivery(transaction: Transaction, row: StoredDelivery, after: str, found: Row) -> str:
+    """Closes one delivery of a message; when it was the last one, the message too."""
+    accepted_at, left, worst, state, stage, route = found[5:11]
+    left, worst = left - 1, max(worst, END_SEVERITY[after])
+    if left or stage or state != "open":
+        # A message that ended before its deliveries is kept for its full time after the last of them.
+        later = transaction.now if not left and not stage else None
+        transaction.db.execute(_OPEN, (left, worst, later, row.message))
+        return str(state)
+    transaction.db.execute(_MESSAGE, (0, worst, STATE_BY_SEVERITY[worst], transaction.now, row.message))
+    transaction.entries.add_message(route, accepted_at, STATE_BY_SEVERITY[worst])
+    return STATE_BY_SEVERITY[worst]
+
+
+def record_attempt(transaction: Transaction, delivery: int, attempt: AttemptRecord) -> None:
+    """Saves a failed attempt. Its number follows the attempts before a release. Of very many, the first and the last
+    are kept."""
+    params = pack(attempt.params) if attempt.params else None
+    known = transaction.db.execute("SELECT max(n) FROM attempt WHERE delivery = ?", (delivery,)).fetchone()[0]
+    n = max(attempt.n, (known or 0) + 1)
+    node = attempt.node or transaction.node
+    transaction.db.execute(
+        _ATTEMPT, (delivery, n, attempt.at, node, attempt.kind, attempt.code, attempt.place, params, attempt.ms)
+    )
+    if n - LAST_ATTEMPTS > FIRST_ATTEMPTS:
+        transaction.db.execute("DELETE FROM attempt WHERE delivery = ? AND n = ?", (delivery, n - LAST_ATTEMPTS))
+
+
+def reopen_message(transaction: Transaction, message: int) -> None:
+    """Recomputes a message's state from its deliveries, and corrects the accounting, after one of them was released or
+    ended in another way."""
+    route, accepted_at, state, stage, held = transaction.db.execute(
+        f"SELECT route, accepted_at, state, stage, {ENDED_IN_PLANNING} FROM message WHERE id = ?", (message,)
+    ).fetchone()
+    counts = transaction.db.execute(
+        "SELECT state, count(*) FROM delivery WHERE message = ? GROUP BY 1", (message,)
+    ).fetchall()
+    left = sum(n for name, n in counts if name in WAITING_STATES) + (1 if stage else 0)
+    worst = max((END_SEVERITY[name] for name, _ in counts if name in END_SEVERITY), default=0)
+    after = "open" if left else STATE_BY_SEVERITY[worst]
+    # A message held by planning stays held, whatever its other deliveries do, until an operator acts.
+    if after == state or held:
+        transaction.db.execute("UPDATE message SET open = ?, worst = ? WHERE id = ?", (left, worst, message))
+        return
+    transaction.db.execute(_MESSAGE, (left, worst, after, None if left else transaction.now, message))
+    if state != "open":
+        transaction.entries.add_message(route, accepted_at, state, -1)
+    if after != "open":
+        transaction.entries.add_message(route, accepted_at, after)

@@ -1,0 +1,171 @@
+"""Order by key: only the first delivery of an order key is due. When it ends or leaves the line, the next one is
+released.
+
+The stops of a routing slip are such a line, which goes from target to target.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.rows import Draft, Row, fingerprint
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import SLIP_PREFIX, Stored, StoredDelivery, is_slip
+
+IN_LINE, STUCK_HEAD = 1, 2
+"""Values of `line`: a row waits in its order key's line; a stuck first row, behind which the others are parked
+(`when_stuck = "park-key"`)."""
+
+_AT_TARGET = "target = ? AND order_key = ? AND line IS NOT NULL"
+_ON_SLIP = "message = (SELECT id FROM message WHERE uid = ?) AND order_key = ? AND line IS NOT NULL"
+_BEFORE = f"SELECT max(line), max(seq) FROM delivery WHERE {_AT_TARGET}"
+_BEFORE_ON_SLIP = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
+_NEXT = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
+_NEXT_ON_SLIP = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
+_PARK = """UPDATE delivery SET state = 'parked', error = ?, fingerprint = ? WHERE target = ? AND order_key = ?
+AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
+_STUCK = f"""SELECT id, order_key FROM delivery WHERE target = ? AND line = {IN_LINE} AND state IN ('dead', 'parked')
+AND order_key NOT LIKE '{SLIP_PREFIX}%' AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target
+AND h.order_key = delivery.order_key AND h.line IS NOT NULL)"""
+_OPEN_HEAD = """SELECT 1 FROM delivery INDEXED BY delivery_line WHERE target = ? AND line IS NOT NULL AND id <= ?
+AND (state = 'forwarded' OR (state = 'due' AND due IS NOT NULL)) LIMIT 1"""
+_STAGED = "FROM message INDEXED BY message_staged WHERE stage <> '' AND route = :route AND state = 'open'"
+_UNPLANNED = f"SELECT 1 {_STAGED} AND id <= :last LIMIT 1"
+_UNPLANNED_PART = f"""WITH RECURSIVE up (id) AS (SELECT parent {_STAGED} AND id > :last AND parent IS NOT NULL
+UNION SELECT m.parent FROM message m JOIN up ON m.id = up.id) SELECT 1 FROM up WHERE id <= :last LIMIT 1"""
+STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
+
+# Places in a delivery's row as `rows.add_deliveries` builds it.
+_ID, _TARGET, _STATE, _DUE, _KEY, _SEQ, _LINE, _ERROR, _PRINT = 0, 2, 4, 5, 6, 7, 8, 13, 14
+
+
+def _uid(key: str) -> str:
+    """The uid of the message whose routing slip has this order key."""
+    return key.removeprefix(SLIP_PREFIX).rpartition(":")[0]
+
+
+def read_head(db: sqlite3.Connection, target: str, key: str) -> Row | None:
+    """The first row of a line: its number, its state and its due time. The stops of a slip are one line, whatever their
+    targets."""
+    query = (_NEXT_ON_SLIP, (_uid(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
+    found: Row | None = db.execute(*query).fetchone()
+    return found
+
+
+def last_row(db: sqlite3.Connection) -> int:
+    """The number of the newest delivery."""
+    return int(db.execute("SELECT coalesce(max(id), 0) FROM delivery").fetchone()[0])
+
+
+def has_open_up_to(db: sqlite3.Connection, targets: Sequence[str], last: int) -> bool:
+    """Whether a line of these targets begins with a delivery up to this number that is on its way, and not stuck."""
+    return any(db.execute(_OPEN_HEAD, (target, last)).fetchone() for target in targets)
+
+
+def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
+    """Whether a message of the route up to this row, or one that was made of it, has deliveries still to be planned."""
+    values = {"route": route, "last": last}
+    return any(db.execute(query, values).fetchone() for query in (_UNPLANNED, _UNPLANNED_PART))
+
+
+def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
+    """The state and the last place of a line; 0 for an empty one."""
+    if key is not None and is_slip(key):
+        state, last = db.execute(_BEFORE_ON_SLIP, (_uid(key), key)).fetchone()
+    else:
+        state, last = db.execute(_BEFORE, (target, key and index_of(db, key))).fetchone()
+    return state or 0, last or 0
+
+
+def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
+    """Gives the ordered deliveries of these drafts their places: behind those on disk and earlier ones of the batch."""
+    lines: dict[tuple[str, str], tuple[int, int]] = {}
+    for item in drafts:
+        if not item.is_ordered:
+            continue
+        waits: set[int] = set()
+        former_keys = dict(item.former_order_keys or ())
+        for place, row in enumerate(item.deliveries):
+            if row[_KEY] is None or row[_STATE] not in ("due", "parked"):
+                continue
+            former = former_keys.get(row[_ID])
+            if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
+                row = (*row[:_KEY], former, *row[_KEY + 1 :])  # a line of format 1 goes on until it is empty
+            line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
+            before = lines.get(line)
+            if before is None:
+                before = _line_end(db, *line)
+            # Row numbers are given out before the transaction: one that commits late must not get an earlier place.
+            seq = max(row[_ID], before[1] + 1)
+            lines[line] = (max(before[0], IN_LINE), seq)
+            item.deliveries[place] = _placed(row, before[0], seq)
+            if before[0]:
+                waits.add(row[_ID])
+        if waits:
+            _remove_waiting(item, waits)
+
+
+def _placed(row: Row, before: int, seq: int) -> Row:
+    """The row in its line: due as the first one, else waiting, or parked behind a stuck one."""
+    cells = list(row)
+    cells[_SEQ] = seq
+    cells[_LINE] = IN_LINE
+    if before:
+        cells[_DUE] = None
+    if before == STUCK_HEAD and row[_STATE] == "due":
+        cells[_STATE], cells[_ERROR], cells[_PRINT] = "parked", STUCK_REASON, fingerprint(STUCK_REASON)
+    return tuple(cells)
+
+
+def _remove_waiting(item: Draft, waits: set[int]) -> None:
+    item.rows = [row for row in item.rows if row.row not in waits]
+    if isinstance(item.outcome, Stored):
+        before = item.outcome
+        item.outcome = Stored(uid=before.uid, state=before.state, message=before.message, deliveries=item.rows)
+
+
+def leave_line(transaction: Transaction, row: int, target: str, key: str) -> list[StoredDelivery]:
+    """Removes a row from its line; releases the next one and returns it."""
+    transaction.db.execute("UPDATE delivery SET line = NULL WHERE id = ?", (row,))
+    return wake_head(transaction, target, key)
+
+
+def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDelivery]:
+    """Makes the first row of the line due when it only waited for its turn, and returns it."""
+    first = read_head(transaction.db, target, key)
+    if first is None or first[1] != "due" or first[2] is not None:
+        return []
+    transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, first[0]))
+    return transaction.read_deliveries((first[0],))
+
+
+def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
+    """Parks all rows behind the stuck first one, and all that come later; returns how many it parked now."""
+    transaction.db.execute("UPDATE delivery SET line = ? WHERE id = ?", (STUCK_HEAD, row))
+    given = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
+    return transaction.db.execute(_PARK, given).rowcount
+
+
+def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> int:
+    """Applies the target's current `when_stuck` to lines with a stuck first row, after a death or a new configuration;
+    returns how many lines."""
+    stuck = transaction.db.execute(_STUCK, (target,)).fetchall()
+    for row, key in stuck:
+        if when_stuck == "skip":
+            leave_line(transaction, row, target, key)
+        else:
+            park_line(transaction, row, target, key)
+    return len(stuck)
+
+
+def next_place(transaction: Transaction, target: str, key: str | None) -> int:
+    """A place behind all rows of a line."""
+    return max(transaction.numbers.next_delivery(), _line_end(transaction.db, target, key)[1] + 1)
+
+
+def is_head(db: sqlite3.Connection, row: int, target: str, key: str) -> bool:
+    """Whether no row is before this one in its line."""
+    first = read_head(db, target, key)
+    return first is None or first[0] == row

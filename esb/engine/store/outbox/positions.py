@@ -1,0 +1,95 @@
+"""The positions of sources: for each partition the offset of the last message that is stored. They are rows of the
+table `cursor`, written in the transaction of their messages."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import msgspec
+
+from esb.engine.store.outbox.rows import Draft
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import SAVED_ELSEWHERE, Stored
+from esb.engine.store.sqlite import cursor_table
+
+_PREFIX = "position:"
+_STORED = "SELECT m.uid, m.id, m.state FROM json_each(?) wanted CROSS JOIN message m ON m.uid = wanted.value"
+
+
+def read_positions(db: sqlite3.Connection, source: str) -> dict[str, int]:
+    """The positions of a source, by partition."""
+    values = cursor_table.read_all(db, source).items()
+    return {name.removeprefix(_PREFIX): int(value) for name, value in values if name.startswith(_PREFIX)}
+
+
+def highest(positions: Iterable[Mapping[str, int]]) -> dict[str, int]:
+    """The highest position of each partition among those of several stores."""
+    return dict(sorted(pair for of_store in positions for pair in of_store.items()))
+
+
+def advance(transaction: Transaction, source: str, offsets: Mapping[str, int]) -> None:
+    """Moves the positions of these partitions forwards, never backwards."""
+    for partition, offset in offsets.items():
+        if offset > _read_one(transaction.db, source, partition):
+            cursor_table.save(transaction.db, source, _PREFIX + partition, b"%d" % offset)
+
+
+def delete_positions(transaction: Transaction, source: str, partitions: Collection[str]) -> None:
+    """Deletes the positions of these partitions."""
+    cursor_table.delete(transaction.db, source, *(_PREFIX + partition for partition in partitions))
+
+
+def save_positions(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Sets the positions to the drafts that are stored. A duplicate only moves one forwards. A new message also moves
+    it back: its partition has begun again."""
+    offsets: dict[tuple[str, str], int] = {}
+    for item in drafts:
+        acceptance = item.acceptance
+        if acceptance is None or (position := acceptance.position) is None:
+            continue
+        if isinstance(item.outcome, Stored) and position != SAVED_ELSEWHERE:
+            name = (acceptance.source, position.partition)
+            if name not in offsets:
+                offsets[name] = _read_one(transaction.db, *name)
+            offsets[name] = max(position.offset, offsets[name]) if item.outcome.duplicate else position.offset
+    for (source, partition), offset in offsets.items():
+        cursor_table.save(transaction.db, source, _PREFIX + partition, b"%d" % offset)
+
+
+def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequence[Draft]:
+    """The drafts that are not stored already. The others get their outcome.
+
+    A message with a position has no row in the ledger, and is recognised by its uid. Only messages up to the position
+    are looked up. Any other repeat fails the insert, and `idempotency.resolve_known_uid` finds it."""
+    saved: dict[tuple[str, str], int] = {}
+    uids: list[str] = []
+    for item in drafts:
+        acceptance = item.acceptance
+        if acceptance is not None and (position := acceptance.position) is not None:
+            if acceptance.key is not None:
+                return drafts  # it may be refused, and with it the repeats behind it
+            if (name := (acceptance.source, position.partition)) not in saved:
+                saved[name] = _read_one(transaction.db, *name)
+            if position.offset <= saved[name]:
+                uids.append(acceptance.message.uid)
+    if not uids:
+        return drafts
+    known = find_stored(transaction.db, uids)
+    fresh: list[Draft] = []
+    for item in drafts:
+        if item.acceptance is not None and (first := known.get(item.acceptance.message.uid)) is not None:
+            item.outcome = first
+        else:
+            fresh.append(item)
+    return fresh
+
+
+def find_stored(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Stored]:
+    """The messages with these uids that the store has, as duplicates."""
+    rows = db.execute(_STORED, (msgspec.json.encode(uids),))
+    return {uid: Stored(uid=uid, duplicate=True, state=state, message=row) for uid, row, state in rows}
+
+
+def _read_one(db: sqlite3.Connection, source: str, partition: str) -> int:
+    return int(cursor_table.read(db, source, _PREFIX + partition) or -1)

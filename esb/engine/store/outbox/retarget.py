@@ -1,0 +1,71 @@
+"""Moves deliveries from a removed target to another one, with accounting, order key and a new id. A delivery ends where
+the new target has its message already."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from esb.engine.store.outbox import lifecycle, ordering
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import is_slip
+
+_WAITING = """SELECT d.id, d.message, d.nr, d.round, d.order_key, d.size, m.accepted_at FROM delivery d
+JOIN message m ON m.id = d.message WHERE d.target = ? AND d.state = 'due' AND (d.due IS NOT NULL OR d.line IS NOT NULL)
+ORDER BY coalesce(d.seq, d.id) LIMIT ?"""
+_HAS = """SELECT 1 FROM delivery WHERE message = :message AND target = :new AND coalesce(origin, '') <> :old
+AND state IN ('due', 'forwarded', 'parked', 'dead', 'delivered')"""
+"""The message has a delivery to the new target that did not come from the old one."""
+_TWICE = f"""SELECT count(*) FROM delivery d WHERE d.target = :old AND d.state = 'due'
+AND EXISTS ({_HAS.replace(":message", "d.message")})"""
+_ENDED = "UPDATE delivery SET state = 'superseded', due = NULL, error = ?, ended_at = ? WHERE id = ?"
+_LAST = "SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND round = ?"
+_MOVE = """UPDATE delivery SET target = ?, nr = ?, due = ?, order_key = ?, seq = ?, line = ?, attempts = 0, crashes = 0,
+maybe_sent = 0, error = '', since = ?, origin = ? WHERE id = ?"""
+
+
+def count_duplicates(db: sqlite3.Connection, old: str, new: str) -> int:
+    """How many deliveries that wait for one target are of messages that the other one has, or will get."""
+    return int(db.execute(_TWICE, {"old": old, "new": new}).fetchone()[0])
+
+
+def move_deliveries(transaction: Transaction, old: str, new: str, ordered: bool, limit: int) -> int:
+    """Moves deliveries in their order, `limit` at most; returns how many.
+
+    At an `ordered` target they go behind the waiting deliveries, by their order key. A message that the new target has,
+    or will get, is not sent there again.
+    """
+    found = transaction.db.execute(_WAITING, (old, limit)).fetchall()
+    for row, message, nr, round_, key, size, accepted_at in found:
+        if transaction.db.execute(_HAS, {"message": message, "new": new, "old": old}).fetchone() is not None:
+            transaction.db.execute(_ENDED, (f"{new} has this message already", transaction.now, row))
+            transaction.entries.change_state(old, accepted_at, size, "due", "superseded")
+            if key is not None:
+                ordering.leave_line(transaction, row, old, key)
+            lifecycle.reopen_message(transaction, message)
+            continue
+        last = transaction.db.execute(_LAST, (message, new, round_)).fetchone()[0]
+        seq = line = None
+        due: float | None = transaction.now
+        if is_slip(key):
+            seq, line = transaction.db.execute("SELECT seq, line FROM delivery WHERE id = ?", (row,)).fetchone()
+            due = transaction.now if ordering.is_head(transaction.db, row, old, key) else None
+        elif ordered and key is not None:
+            seq, line = ordering.next_place(transaction, new, key), ordering.IN_LINE
+            due = transaction.now if ordering.is_head(transaction.db, row, new, key) else None
+        given = (
+            new,
+            nr if last is None else last + 1,
+            due,
+            key if line else None,
+            seq,
+            line,
+            transaction.now,
+            old,
+            row,
+        )
+        transaction.db.execute(_MOVE, given)
+        transaction.entries.add_delivery(old, accepted_at, "planned", -1)
+        transaction.entries.add_delivery(new, accepted_at, "planned")
+        transaction.entries.add_waiting(old, -1, -size)
+        transaction.entries.add_waiting(new, 1, size)
+    return len(found)

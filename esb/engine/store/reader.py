@@ -1,0 +1,221 @@
+"""Reading connections: one for a stopped bus or a second process, and two for a running store."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from pathlib import Path
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+import aiosqlite
+
+from esb.admin.store import message_queries
+from esb.admin.store.message_queries import ActionRow, DeliveryRow, Journey, MessageRow, RouteFigures, TargetFigures
+from esb.engine.store.encryption.key_records import check_keys, read_keys
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox import accounting, engine_queries
+from esb.engine.store.outbox.accounting import AccountingCheck
+from esb.engine.store.records import StoredPause
+from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.connection import open_read_only, run_in_thread
+from esb.engine.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    as_store_error,
+    check_header,
+    connect_read_only,
+    primary_code,
+)
+from esb.errors import Busy, StoreError
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+QUERY_TIMEOUT_S = 10.0
+"""Seconds that a person's query may take: a reader that stays would keep the WAL from shrinking."""
+RECOUNT_TIMEOUT_S = 120.0
+"""Seconds for a recount of the accounting."""
+_STEPS_PER_CHECK = 20_000
+"""SQLite's steps between two checks of the time limit."""
+
+
+class Reader:
+    """All queries that a person may run on a store. Never writes."""
+
+    def __init__(self, db: sqlite3.Connection, folder: Path) -> None:
+        self._db = db
+        self._bodies = folder / "bodies"
+
+    def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+        """Runs a query function on this connection."""
+        return call(self._db, *arguments, **options)
+
+    def check_accounting(self, since: float | None = None) -> AccountingCheck:
+        """Compares the accounting with a recount, in one read transaction."""
+        return accounting.check_accounting_now(self._db, since)
+
+    def messages(self, **wanted: Any) -> list[MessageRow]:
+        """See `message_queries.messages`."""
+        return message_queries.messages(self._db, **wanted)
+
+    def journey(self, uid: str) -> Journey | None:
+        """One message with everything that was made of it."""
+        return message_queries.journey(self._db, uid)
+
+    def deliveries(self, **wanted: Any) -> list[DeliveryRow]:
+        """See `message_queries.deliveries`."""
+        return message_queries.deliveries(self._db, **wanted)
+
+    def targets(self) -> list[TargetFigures]:
+        """The waiting, parked and dead deliveries, by target."""
+        return message_queries.targets(self._db)
+
+    def routes(self) -> list[RouteFigures]:
+        """The counts of each route."""
+        return message_queries.routes(self._db)
+
+    def actions(self, limit: int = 100) -> list[ActionRow]:
+        """The log of actions, the newest first."""
+        return message_queries.actions(self._db, limit)
+
+    def pauses(self) -> list[StoredPause]:
+        """The pauses that are in force, with their reasons."""
+        return engine_queries.pauses(self._db)
+
+    def waiting(self) -> Mapping[str, tuple[int, int]]:
+        """Rows and bytes that wait, by target."""
+        return engine_queries.waiting_by_target(self._db)
+
+    def node(self) -> tuple[str, int]:
+        """The store's node id and generation: a restored copy has a higher generation."""
+        found: tuple[str, int] = self._db.execute("SELECT id, generation FROM node").fetchone()
+        return found
+
+
+@contextmanager
+def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
+    """Opens the store of a stopped bus for `seconds` in all. For a running one its admin API is the better way.
+
+    Raises StoreError, StoreCorrupt.
+    """
+    file = folder / DATABASE_NAME
+    if not file.exists():
+        raise StoreError(f"there is no store in {folder}")
+    check_header(file)
+    try:
+        db = connect_read_only(file)
+    except sqlite3.Error as error:
+        raise as_store_error(error, file) from error
+    try:
+        _time_limit(db, seconds)
+        migrations.check_version(db, file)
+        migrations.add_stand_ins(db)
+        yield Reader(db, folder)
+        if (cipher := cipher_of(db)).is_on:  # values of a key that came meanwhile were read unopened
+            check_keys(read_keys(db), cipher, file)
+    except sqlite3.Error as error:
+        raise _as_query_error(error, file) from error
+    finally:
+        db.close()
+
+
+def _time_limit(db: sqlite3.Connection, seconds: float) -> None:
+    deadline = time.monotonic() + seconds
+    db.set_progress_handler(lambda: int(time.monotonic() > deadline), _STEPS_PER_CHECK)
+
+
+def _as_query_error(error: sqlite3.Error, file: Path) -> Exception:
+    if primary_code(error) == sqlite3.SQLITE_INTERRUPT:
+        return Busy("the query took too long: limit it to a route, a state or a time", retry_after=60.0)
+    return as_store_error(error, file)
+
+
+class Readers:
+    """The reading connections of a running store: one for lanes and planning, one for admin queries, so that these
+    never delay a delivery."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._file = folder / DATABASE_NAME
+        self._engine: aiosqlite.Connection | None = None
+        self._operators: aiosqlite.Connection | None = None
+        self._engine_may_read, self._operators_may_read = asyncio.Event(), asyncio.Event()
+
+    async def open(self) -> None:
+        """Opens both. While one is open, SQLite does not remove the -wal file, whatever happens to the writer."""
+        self._engine = await open_read_only(self._file)
+        self._operators = await open_read_only(self._file)
+        self._resume()
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """No query runs during the block. Lanes go on while it waits for a long admin query."""
+        try:
+            for may_read, connection in (
+                (self._operators_may_read, self._operators),
+                (self._engine_may_read, self._engine),
+            ):
+                assert connection is not None
+                may_read.clear()
+                await run_in_thread(connection, lambda db: None)  # behind the queries that have begun
+            yield
+        finally:
+            self._resume()
+
+    def _resume(self) -> None:
+        self._engine_may_read.set()
+        self._operators_may_read.set()
+
+    async def read(
+        self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
+    ) -> T:
+        """Runs a query for lanes and planning. All that it reads is of one moment."""
+        assert self._engine is not None
+        await self._engine_may_read.wait()
+        try:
+            return await run_in_thread(self._engine, _in_read_transaction(query, *arguments, **named))
+        except sqlite3.Error as error:
+            raise as_store_error(error, self._file) from error
+
+    async def with_reader(self, query: Callable[[Reader], T], *, seconds: float = QUERY_TIMEOUT_S) -> T:
+        """Runs an admin query. Raises Busy when it takes longer than `seconds`."""
+        assert self._operators is not None
+
+        def answer(db: sqlite3.Connection) -> T:
+            _time_limit(db, seconds)
+            try:
+                return query(Reader(db, self._folder))
+            finally:
+                db.set_progress_handler(None, 0)
+
+        await self._operators_may_read.wait()
+        try:
+            return await run_in_thread(self._operators, answer)
+        except sqlite3.Error as error:
+            raise _as_query_error(error, self._file) from error
+
+    async def close(self) -> None:
+        """Closes both connections and ends their threads, also when it is cancelled."""
+        try:
+            async with AsyncExitStack() as stack:
+                for connection in (self._operators, self._engine):
+                    if connection is not None:
+                        stack.push_async_callback(connection.close)
+        finally:
+            self._engine = self._operators = None
+
+
+def _in_read_transaction(
+    query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
+) -> Callable[[sqlite3.Connection], T]:
+    def run(db: sqlite3.Connection) -> T:
+        db.execute("BEGIN")
+        try:
+            return query(db, *arguments, **named)
+        finally:
+            if db.in_transaction:
+                db.execute("ROLLBACK")
+
+    return run

@@ -1,0 +1,452 @@
+"""The values that other layers pass to the store and get back from it: plain data, no SQL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.store.sqlite.body_file import BodyFile
+from esb.message.exchange import Exchange
+from esb.plugin.remote_steps import Answer
+from esb.plugin.sources import Position, Version
+
+MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
+SUCCESSOR_ORIGINS = ("part", "gathered", "route")
+"""Messages that replace the one they were made of: a caller that waits for its outcome waits for theirs."""
+AWAITED_ORIGINS = (*SUCCESSOR_ORIGINS, "call")
+"""Messages whose deliveries may be awaited by the sender of another message."""
+MessageState = Literal[
+    "open", "done", "quarantined", "unmatched", "dropped", "dead", "expired", "split", "gathered", "superseded"
+]
+DeliveryState = Literal["due", "forwarded", "parked", "delivered", "dead", "expired", "dropped", "superseded"]
+
+NO_CASE = "no case is true"
+"""The reason of a message for which its route has no case, unless the configuration gives one."""
+SLIP_PREFIX = "slip:"
+"""The prefix of the order key of a routing slip's stops. The uid of the message follows."""
+FIRST_REQUEST_NR = 1000
+"""Deliveries with numbers from here on are requests of a message: 3000 is the request of the route's third step, 3001
+its repeat."""
+
+
+def slip_key(uid: str, number: int) -> str:
+    """The order key of the stops of a message's n-th routing slip: a line that goes from target to target."""
+    return f"{SLIP_PREFIX}{uid}:{number}"
+
+
+def is_slip(key: str | None) -> bool:
+    """Whether a delivery with this order key is a stop of a routing slip."""
+    return key is not None and key.startswith(SLIP_PREFIX)
+
+
+DuplicatePolicy = Literal["answer", "drop", "park"]
+"""The handling of a message whose idempotency key is known: its sender gets the result of the first, or it is kept as
+dropped or parked."""
+
+
+BusinessKeys = Mapping[str, str | list[str]]
+"""The values by which a message is found, by the name of the key."""
+
+
+class PartKey(Struct, frozen=True):
+    """The idempotency key of a part, with the SHA-256 of its values. `other_key` and `other_payload` give them in the
+    other format of the configuration, and `is_by_value` is true in format 2."""
+
+    key: str
+    payload: bytes
+    lifetime_s: float
+    duplicate: DuplicatePolicy
+    other_key: str | None = None
+    other_payload: Callable[[], bytes] = bytes
+    is_by_value: bool = False
+
+
+class SplitFile(Struct, frozen=True, kw_only=True):
+    """A file whose split has ended. `digests` has one short digest for each part. `corrects` is the uid of an earlier
+    file that it repeats as a whole; `replaced` are the rows of the quarantined messages that it corrects. `resembles`
+    is the uid of an earlier file because of which all its rows are parked. A faulty file has `likenesses` and `cells`,
+    by which its rows are recognised in another format."""
+
+    name: str
+    digests: bytes
+    lifetime_s: float
+    corrects: str = ""
+    replaced: Sequence[int] = ()
+    resembles: str = ""
+    likenesses: bytes = b""
+    cells: Sequence[list[tuple[bytes, bytes]]] = ()
+
+
+def file_name(source: Mapping[str, Any]) -> str:
+    """The name of the file that a message came from, by its source fields; "" for any other message."""
+    return str(source.get("name", "")) if "path" in source and "size" in source else ""
+
+
+class NewBody(Struct, frozen=True, kw_only=True):
+    """Bytes to store: `data`, or `file` when they are already (fsynced) in the store's folder of bodies. `sha256` may
+    be empty for bodies of deliveries; the store computes it where it is needed."""
+
+    data: bytes | None = None
+    file: str | None = None
+    size: int = 0
+    sha256: bytes = b""
+    media: str = ""
+
+
+class NewDelivery(Struct, frozen=True, kw_only=True):
+    """One delivery of a planned message. `body` None shares the message's own body. `values` fill the target's `{CEL}`
+    options; `headers` are set where they differ from the message's; `head` is the delivery's. Times are seconds since
+    the epoch."""
+
+    target: str
+    nr: int = 1
+    body: NewBody | None = None
+    due: float = 0.0
+    order_key: str | None = None
+    former_order_key: str | None = None  # its text in format 1, under which earlier deliveries may wait
+    values: Mapping[str, str] = {}
+    headers: Mapping[str, str] | None = None
+    media: str = ""
+    head: int = 0
+    expires: float | None = None
+    state: DeliveryState = "due"  # "parked" with `reason` when planned so
+    reason: str = ""
+    row: int = 0  # its number, when a lane has it already
+    maybe_sent: bool = False
+
+
+class NewMessage(Struct, frozen=True, kw_only=True):
+    """One message with everything that its plan causes; committed as a whole or not at all.
+
+    `stage` is how far planning came: "" when it is finished, else the place to go on from. `state` is "open" while
+    planning or deliveries are left; the plan computes any other, and the store turns "open" without deliveries and
+    stage into "done". `parent` and `part` are the parent's uid and the index of this part (from 1); `part` of a "call"
+    is the number of the request. `made_messages` are messages for other routes in the same commit, and tapped copies.
+    `once` is the idempotency key of such a message, from which its uid comes, and `once_for` the seconds for which a
+    second one is a duplicate. `answer` is the reply of its steps to a waiting caller. `must_be_stored`: a reference to
+    its body may be sent, or a response is made of it, so that it is stored whatever `keep` says.
+    """
+
+    uid: str
+    made: MessageOrigin
+    route: str
+    accepted_at: float
+    body: NewBody
+    headers: Mapping[str, str] = {}
+    source: Mapping[str, Any] = {}
+    caller: str = ""
+    stage: str = ""
+    state: MessageState = "open"
+    reason: str = ""
+    keys: BusinessKeys = {}
+    part_key: PartKey | None = None
+    trace: bytes = b""
+    parent: str | None = None
+    part: int | None = None
+    last: bool = False
+    config_hash: str = ""
+    expires: float | None = None
+    deliveries: Sequence[NewDelivery] = ()
+    made_messages: Sequence[NewMessage] = ()
+    once: str | None = None
+    former_once: str | None = None  # its text in format 1
+    once_for: float = 7 * 86400.0
+    answer: Answer | None = None
+    duplicate: DuplicatePolicy = "answer"
+    must_be_stored: bool = False
+
+    def ended(self, state: MessageState, reason: str) -> NewMessage:
+        """The message in this state, without anything that its plan causes."""
+        return replace(self, state=state, reason=reason, stage="", deliveries=(), made_messages=(), answer=None)
+
+    def as_maybe_sent(self) -> NewMessage:
+        """The message with deliveries that their targets may have already."""
+        return replace(self, deliveries=[replace(item, maybe_sent=True) for item in self.deliveries])
+
+
+def has_unplanned(messages: Sequence[NewMessage]) -> bool:
+    """Whether any of these messages, or of the messages they hand to other routes, is still to be planned from the
+    store."""
+    return any(new.stage or (new.made_messages and has_unplanned(new.made_messages)) for new in messages)
+
+
+SAVED_ELSEWHERE = Position("", -1)
+"""Replaces the position of a message whose batch is spread over workers. The worker that has received the batch saves
+the position after the commits."""
+
+
+class Acceptance(Struct, frozen=True, kw_only=True):
+    """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
+    `source_id` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals
+    a conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat. `other_key` is the key in the other
+    format of the configuration, if it differs there; `is_by_value` is true in format 2."""
+
+    message: NewMessage
+    key: str | None = None
+    other_key: str | None = None
+    is_by_value: bool = False
+    sender_key: str | None = None
+    source_id: str | None = None
+    payload: bytes = b""
+    once_for: float = 7 * 86400.0
+    duplicate: DuplicatePolicy = "answer"
+    source: str = ""
+    checkpoint: tuple[str, bytes] | None = None
+    position: Position | None = None
+    version: Version | None = None  # for the source; it is not stored
+
+
+class StoredDelivery(Struct):
+    """A delivery row, as a lane uses it. `uid` is the message's; `attempts` counts earlier ones. `content` is None for
+    a body that is read from `body_file` (or by `body_id`)."""
+
+    row: int
+    message: int
+    uid: str
+    route: str
+    target: str
+    nr: int
+    round: int
+    made: MessageOrigin
+    accepted_at: float
+    due: float
+    order_key: str | None
+    attempts: int
+    crashes: int
+    maybe_sent: bool
+    expires: float | None
+    headers: Mapping[str, str]
+    values: Mapping[str, str]
+    media: str
+    size: int
+    head: int = 0
+    content: bytes | None = None
+    body_id: int = 0
+    body_file: str | None = None
+    is_only: bool = False  # the only delivery of an open message: settling it closes the message
+    is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
+    is_unsaved: bool = False  # of a message that is sent first, and has no rows in the store
+    delivered_by: str = ""  # the node that delivered it, where that is another
+    holder: str = ""  # the queue that this run sent it to
+    since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance
+    batch: str = ""  # the batch it was sent in, where its target takes several at once
+    is_released: bool = False  # released by an operator, and not tried since
+    maybe_received: bool = False  # the target may have it: no response came, or the node that sent it was lost
+    exchange: Exchange | None = None  # the adapter's report on the running attempt
+    trace_headers: Mapping[str, str] | None = None  # the trace context of that attempt
+
+    @property
+    def is_request(self) -> bool:
+        """Whether the message waits for the target's answer."""
+        return self.nr >= FIRST_REQUEST_NR
+
+    @property
+    def id(self) -> str:
+        """`UID.TARGET`, with `.n` for a second delivery to one target and `.rN` for a repeat of a delivered one. It
+        stays the same on every attempt, so that targets can recognise repeats."""
+        name = f"{self.uid}.{self.target}"
+        if self.nr > 1:
+            name = f"{name}.{self.nr}"
+        return f"{name}.r{self.round}" if self.round else name
+
+
+class Stored(Struct, frozen=True, kw_only=True):
+    """The result of an Acceptance. A duplicate has the uid, the state and the stored reply of the first message, unless
+    it `is_own_message` as a message of its own. `deliveries` are the rows that are due now, in planned order."""
+
+    uid: str
+    duplicate: bool = False
+    is_own_message: bool = False
+    state: str = "open"
+    answer: bytes | None = None
+    message: int = 0
+    deliveries: Sequence[StoredDelivery] = ()
+
+
+class AttemptRecord(Struct, frozen=True, kw_only=True):
+    """A failed attempt as structured fields, not as text. `kind` is the error class; `ms` its duration; `node` the node
+    that tried, where that is another."""
+
+    n: int
+    at: float
+    kind: str
+    code: str
+    place: str = ""
+    params: Mapping[str, Any] = {}
+    ms: float = 0.0
+    node: str = ""
+
+
+class DeliveryAnswer(Struct, frozen=True, kw_only=True):
+    """How a delivery ended: its state and the target's response. `digest` is set for a body that is stored only in
+    part."""
+
+    state: str
+    status: int = 0
+    media: str = ""
+    body: bytes = b""
+    digest: bytes = b""
+    reason: str = ""
+
+
+class ShadowAnswer(Struct, frozen=True, kw_only=True):
+    """The response of one of two targets that are compared, matched by `pair`: the `old` one's or the new one's.
+    `target` is the target that both belong to."""
+
+    pair: str
+    target: str
+    old: bool
+    answer: DeliveryAnswer
+
+
+class SentRecord(Struct, frozen=True, array_like=True):
+    """One attempt as its target saw it, without logins and secrets. `size` is the size of the body, None for a request
+    without one. `answer` is the beginning of the response, `answer_size` its whole size. `batch` is the id of the batch
+    that the body was part of. `values` fill the target's `{CEL}` parts."""
+
+    at: float
+    address: str
+    headers: Mapping[str, str]
+    media: str
+    size: int | None
+    status: int | None
+    answer: bytes
+    answer_size: int
+    batch: str
+    values: Mapping[str, str]
+
+
+class Settlement(Struct, frozen=True, kw_only=True):
+    """The outcome of an attempt, or of no attempt (expiry, discard). `state` "due" with `due` schedules a retry.
+
+    In one transaction the store closes the message when this was its last delivery, releases the next delivery of the
+    order key, and updates the accounting. `reply` is stored for the sender's idempotency key: at once where this
+    delivery `decides`, else when it was the last and the message is done. `answer` is stored for a message that made a
+    request. `late`: the row had returned to the outbox and may have gone to another target meanwhile; then this changes
+    nothing. `leaves_batch`: the target refused this delivery and took others of its batch, so it must not count as part
+    of the batch again. `shadow_answer` is compared with the response of another target. `sent` is the attempt's
+    SentRecord in MessagePack, `response` the target's Reply for the route that takes it.
+    """
+
+    delivery: StoredDelivery
+    state: DeliveryState
+    due: float | None = None
+    reason: str = ""
+    attempt: AttemptRecord | None = None
+    counts: bool = True  # an attempt was made: `attempts` goes up
+    maybe_sent: bool = False
+    note: str = ""
+    reply: bytes | None = None
+    decides: bool = True
+    answer: Answer | None = None
+    when_stuck: Literal["block", "skip", "park-key"] = "block"
+    late: bool = False
+    leaves_batch: bool = False
+    shadow_answer: ShadowAnswer | None = None
+    sent: bytes | None = None
+    response: bytes | None = None
+
+
+class MessageStatus(Struct, frozen=True):
+    """The state and reason of a message, the planning that is left (`stage`), and the parts made so far.
+    `has_recipients`: a recipient has it or will get it, also when it is held because others cannot."""
+
+    state: str
+    reason: str
+    stage: str
+    parts: int
+    has_recipients: bool = False
+    route: str = ""
+
+
+class SenderStatus(Struct, frozen=True):
+    """The status of a message for its sender: the route and the caller it came by, its state, and the reply made for
+    it."""
+
+    route: str
+    caller: str
+    state: str
+    answer: Answer | None = None
+
+
+class StoredPause(Struct, frozen=True):
+    """A pause that outlives a restart."""
+
+    scope: str
+    name: str
+    reason: str
+    until: float | None
+    by: str
+
+
+class SettlementResult(Struct, frozen=True, kw_only=True):
+    """The result of a settlement: the message's state, and the rows that are due because of it. `is_outdated`:
+    it changed nothing, and its delivery is still to be sent."""
+
+    state: str
+    promoted: Sequence[StoredDelivery] = ()
+    is_outdated: bool = False
+
+
+class OpenMessage(Struct, frozen=True, kw_only=True):
+    """A message whose planning is not finished (`stage`), or that is planned again after its release. `answers` are
+    those that its steps have had, by step and target. `recorded` are all answers that it and its parts have had, by the
+    marks of the requests; filled only on demand."""
+
+    row: int
+    uid: str
+    made: MessageOrigin
+    route: str
+    caller: str
+    accepted_at: float
+    stage: str
+    headers: Mapping[str, str]
+    source: Mapping[str, Any]
+    config_hash: str
+    body: bytes | None
+    body_file: BodyFile | None
+    media: str
+    size: int
+    parts_done: int = 0
+    parent: str | None = None
+    part: int | None = None
+    last: bool = False
+    trace: bytes = b""
+    answers: Mapping[int, Mapping[str, Answer]] = {}
+    recorded: Mapping[bytes, Answer] = {}
+    body_sha256: bytes | None = None
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """One chunk of planning on an open message: the parts (or the finished plan), and the new state of the message."""
+
+    message: OpenMessage
+    made: Sequence[NewMessage] = ()
+    delivered: Sequence[NewMessage] = ()
+    """Further parts, which all their targets have already. They are only counted."""
+    deliveries: Sequence[NewDelivery] = ()
+    """The message's own deliveries, when it is planned after its commit."""
+    stage: str = ""
+    next_index: int = 0
+    """The parent's position."""
+    state: MessageState = "open"
+    """"open" continues the planning. Any other state ends it: "split" when parts were made, or the state of a plan."""
+    reason: str = ""
+    trace: bytes | None = None
+    stays_open: bool = False
+    """Nothing is left to plan, but other messages decide when this one continues."""
+    keys: BusinessKeys = {}
+    """The business keys of a message that was planned again."""
+    part_key: PartKey | None = None
+    """The idempotency key of a part that was planned again."""
+    shares_keys: bool = False
+    """Other nodes may own the keys of parts."""
+    has_part_keys: bool = False
+    keeps_all_parts: bool = True
+    config_hash: str = ""  # the configuration that planned it again, and continues at its stage
+    file: SplitFile | None = None
+    """Set when the split of a file ends."""
+    answer: Answer | None = None

@@ -1,0 +1,130 @@
+"""A store that is a copy is marked until its first start, which gives it a new generation and pauses everything: the
+original may have sent the same deliveries."""
+
+from __future__ import annotations
+
+import logging
+import re
+import sqlite3
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+
+from msgspec import Struct
+
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
+from esb.features.counters import numbers
+
+log = logging.getLogger("esb.store")
+
+RESTORE_ACTOR = "restore"
+"""The actor of the pauses after a restore."""
+_HOME = "home"
+"""The file that has the inode numbers of itself and of the store beside it."""
+_LASTING = re.compile("ext[234]|xfs|btrfs|zfs|f2fs|tmpfs")
+"""File systems on which a file keeps its inode number; on others it may change with each mount."""
+_COPY, _BUS = "copy", "bus"
+_MARK = "INSERT OR IGNORE INTO pause (scope, name, reason, by) VALUES (?, '', ?, ?)"
+_HOLD = """INSERT INTO pause (scope, name, reason, by) VALUES (?, ?, ?, ?) ON CONFLICT (scope, name) DO UPDATE SET
+reason = excluded.reason, until = NULL, by = excluded.by WHERE until IS NOT NULL"""
+
+
+class CopyMark(Struct, frozen=True):
+    """The contents of a copy that the original may have sent since: waiting `deliveries`, and `messages` that were not
+    planned to the end. The original may also have used the `counters`."""
+
+    taken: str
+    deliveries: int
+    messages: int
+    counters: int = 0
+
+    def __str__(self) -> str:
+        planned = f", and {self.messages} messages are not planned completely" if self.messages else ""
+        counters = f"; {self.counters} counters wait until you set or confirm them" if self.counters else ""
+        return (
+            f"restored from a copy of {self.taken}: {self.deliveries} deliveries wait and may be repeated{planned};"
+            f" messages accepted later are not in it{counters}"
+        )
+
+
+def mark_copy(db: sqlite3.Connection, at: float) -> None:
+    """Marks this file as a copy of that time, unless it is marked already."""
+    db.execute(_MARK, (_COPY, datetime.fromtimestamp(at, UTC).isoformat(timespec="seconds"), RESTORE_ACTOR))
+
+
+def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
+    """The contents of a restored copy that was not started yet; None for any other store."""
+    found = db.execute("SELECT reason FROM pause WHERE scope = ?", (_COPY,)).fetchone()
+    if found is None:
+        return None
+    deliveries = db.execute("SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')").fetchone()[0]
+    messages = db.execute("SELECT count(*) FROM message WHERE stage <> ''").fetchone()[0]
+    return CopyMark(found[0], deliveries, messages, _count_counters(db))
+
+
+def _count_counters(db: sqlite3.Connection) -> int:
+    """A backup of an older esb has no such table."""
+    is_current = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is not None
+    return len(numbers.read_counters(db)) if is_current else 0
+
+
+def save_file_numbers(folder: Path) -> None:
+    """Saves the inode numbers of the store's files, by which a copied folder is recognised."""
+    file = folder / _HOME
+    file.touch(mode=0o600)
+    if file.read_text() != (inodes := _file_numbers(folder)):
+        file.write_text(inodes)
+
+
+def _mark_moved_copy(db: sqlite3.Connection, folder: Path) -> None:
+    """Marks a store whose files were copied: they have other inode numbers.
+
+    When it was copied while a bus ran on it, that bus went on, so this is a copy. After a clean end it has more likely
+    moved to another disk, and goes on without a pause.
+    """
+    file = folder / _HOME
+    if (
+        not file.exists()
+        or file.read_text() in ("", _file_numbers(folder))
+        or not _LASTING.fullmatch(file_system(folder))
+    ):
+        return
+    clean, seen = db.execute("SELECT clean, coalesce(seen, 0) FROM node").fetchone()
+    if not clean:
+        mark_copy(db, seen)
+    elif read_copy_mark(db) is None:
+        log.warning("the store was copied to %s after a normal stop: no other bus may run with the original", folder)
+
+
+def _file_numbers(folder: Path) -> str:
+    return f"{(folder / _HOME).stat().st_ino} {(folder / DATABASE_NAME).stat().st_ino}"
+
+
+def start_copy(transaction: Transaction, folder: Path) -> None:
+    """The first start of a copy: a new generation, and a pause of the whole bus. The time is part of the generation, so
+    that two restores of one backup differ."""
+    _mark_moved_copy(transaction.db, folder)
+    found = read_copy_mark(transaction.db)
+    if found is None:
+        return
+    log.error("the store is %s", found)
+    transaction.db.execute("UPDATE node SET generation = max(generation + 1, ?)", (int(transaction.now),))
+    # The broker's deliveries of the time of the copy have had their outcome; no receipt for them reaches a copy.
+    query = "UPDATE delivery SET state = 'due', due = ?, maybe_sent = 1, note = '' WHERE state = 'forwarded'"
+    transaction.db.execute(query, (transaction.now,))
+    transaction.db.execute("DELETE FROM pause WHERE scope = ?", (_COPY,))
+    transaction.db.execute(_MARK, (_BUS, str(found), RESTORE_ACTOR))
+    numbers.cast_doubt(transaction, f"they are from a copy of {found.taken}, and later numbers are not in it")
+    log_action(transaction, OperatorAction(what="restore", actor="bus", why=str(found)), "store")
+
+
+def pause_each(transaction: Transaction, things: Iterable[tuple[str, str]]) -> None:
+    """Turns the pause of the whole bus into one for each (scope, name), so that a person can resume them one by one. A
+    person's own pause without an end is left as it is."""
+    found = transaction.db.execute("SELECT reason FROM pause WHERE scope = ?", (_BUS,)).fetchone()
+    if found is None:
+        return
+    transaction.db.executemany(_HOLD, [(scope, name, found[0], RESTORE_ACTOR) for scope, name in things])
+    transaction.db.execute("DELETE FROM pause WHERE scope = ?", (_BUS,))

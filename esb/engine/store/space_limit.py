@@ -1,0 +1,203 @@
+"""Keeps a store within `retain.space`: the oldest finished bodies go first, then the oldest journeys.
+
+Each of the two has a share of the space that it keeps, whatever else fills the store. Source message ids, idempotency
+keys and unfinished messages are never deleted for space.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+
+import msgspec
+
+from esb.engine.store import retention
+from esb.engine.store.outbox.transaction import RunTransaction, Transaction
+from esb.engine.store.reader import Readers
+from esb.engine.store.retention import FINISHED_WITH_BODY, FINISHED_WITHOUT_BODY, Pruned, WaitingParents
+
+log = logging.getLogger("esb.store")
+
+SHARE = 0.25
+"""The part of the space that finished messages with a body keep, and the part that those without one keep."""
+PAGE_MESSAGES = 2000
+"""Messages that one query measures."""
+MESSAGE_BYTES, DELIVERY_BYTES = 350, 150
+"""Bytes of a row with its index entries, without the columns of variable length."""
+MEASURING_PAUSE_FACTOR = 20
+"""After a measurement of more than `QUICK_S` the next one waits this many times as long."""
+QUICK_S = 0.25
+REPORT_S = 86400.0
+"""Seconds for which the status reports deleted journeys, and between two log lines about deleted bodies."""
+
+BODIES_CUT = "the store has reached `retain.space`, so the oldest bodies are deleted before `retain.body` has passed"
+JOURNEYS_CUT = (
+    "the store is full, so the oldest journeys are deleted before `retain.journey` has passed:"
+    " raise `retain.space` in [defaults], or shorten `retain.journey`"
+)
+OVERFULL = (
+    "the store is larger than it may be, because source message ids, idempotency keys and unfinished or dead messages"
+    " take over half of its space: raise `retain.space` in [defaults], shorten `once_for`, or clear the dead letters"
+)
+ON_HOLD = (
+    "the store has reached `retain.space`, and the legal hold {} keeps messages: other messages are deleted early, and"
+    " the store may grow beyond its limit. Raise `retain.space` in [defaults], or release the hold"
+)
+
+_SIZE = f"""{MESSAGE_BYTES} + coalesce(length(m.headers), 0) + coalesce(length(m.source), 0)
++ coalesce(length(m.trace), 0) + coalesce((SELECT size FROM body WHERE id = m.body), 0)
++ (SELECT total({DELIVERY_BYTES} + coalesce(length(d.params), 0)
+    + coalesce((SELECT size FROM body WHERE id = d.body AND id <> m.body), 0)
+    + coalesce((SELECT length(record) FROM sent WHERE delivery = d.id), 0)) FROM delivery d WHERE d.message = m.id)"""
+_MEASURE = f"""WITH page AS MATERIALIZED (
+    SELECT id FROM message m WHERE route IN (SELECT value FROM json_each(:routes)) AND {{}}
+    AND closed_at <= :at AND (closed_at < :at OR id < :row) ORDER BY closed_at DESC, id DESC LIMIT :limit
+) SELECT closed_at, id, bytes FROM (
+    SELECT m.closed_at, m.id, sum({_SIZE}) OVER (ORDER BY m.closed_at DESC, m.id DESC) AS bytes
+    FROM page CROSS JOIN message m ON m.id = page.id
+) ORDER BY bytes <= :room, iif(bytes <= :room, -bytes, bytes) LIMIT 1"""
+"""Adds up a page of messages, the newest first. Gives the first one that exceeds the room, or else the last one."""
+
+
+@dataclass
+class _Measurement:
+    """A measurement, which may take several runs: end and row of its last message. It ends with a `room` below 0."""
+
+    room: int
+    at: float = inf
+    row: int = 0
+    seconds: float = 0.0
+
+
+@dataclass
+class _Share:
+    """One kind of finished messages. The messages that ended after `cutoff` filled `size` bytes at the last
+    measurement. `measurement` is dropped when the store fits: messages that arrive later make it outdated."""
+
+    condition: str
+    prune: Callable[[Transaction, str, float, WaitingParents], Pruned]
+    size: int = 0
+    cutoff: float = -inf
+    measure_at: float = -inf
+    measurement: _Measurement | None = None
+
+
+@dataclass
+class SpaceRun:
+    """One run. `until` is its deadline on the clock of the event loop; `pruned` grows while it lasts. `holds` are
+    the names of the legal holds."""
+
+    routes: Sequence[str]
+    space: int
+    now: float
+    until: float
+    pruned: Pruned = Pruned()  # noqa: RUF009
+    holds: Sequence[str] = ()
+
+    @property
+    def has_time(self) -> bool:
+        return asyncio.get_running_loop().time() < self.until
+
+
+class SpaceLimit:
+    """Prunes for space. `warning` is set while more than finished bodies have to give way."""
+
+    def __init__(self, readers: Readers, write: RunTransaction, parents: WaitingParents) -> None:
+        self._readers = readers
+        self._write = write
+        self._parents = parents
+        self._bodies = _Share(FINISHED_WITH_BODY, retention.prune_bodies)
+        self._journeys = _Share(FINISHED_WITHOUT_BODY, retention.prune_journeys)
+        self._is_overfull = self._is_at_limit = False
+        self._journeys_cut_at = self._logged_at = -inf
+        self.warning = ""
+
+    async def enforce(self, run: SpaceRun, *, is_disk_full: bool) -> None:
+        """Prunes until the store fits. On a full disk bodies have no share: new messages come before old ones."""
+        share, used = int(run.space * SHARE), await self._count_used(run)
+        if used > run.space and await self._shrink(self._bodies, 0 if is_disk_full else share, run):
+            self._is_overfull = await self._shrink(self._journeys, share, run) or self._is_overfull
+        if run.pruned.bodies and abs(run.now - self._logged_at) >= REPORT_S:
+            self._logged_at = run.now
+            log.info(BODIES_CUT)
+        if run.pruned.journeys:
+            self._journeys_cut_at = run.now
+        elif used <= 0.9 * run.space:  # close below the limit the next messages fill the store again
+            self._journeys_cut_at = -inf
+        is_cut = run.now - self._journeys_cut_at < REPORT_S
+        self.warning = OVERFULL if self._is_overfull else JOURNEYS_CUT if is_cut else ""
+        self._is_at_limit = used > (0.9 * run.space if self._is_at_limit else run.space)
+        if run.holds and self._is_at_limit:
+            self.warning = ON_HOLD.format(", ".join(run.holds[:5]))
+
+    async def _count_used(self, run: SpaceRun) -> int:
+        """The bytes of the store. When it fits, its measurements end."""
+        used = await self._readers.read(retention.count_used_bytes)
+        if used <= run.space:
+            self._is_overfull = False
+            self._bodies.measurement = self._journeys.measurement = None
+        return used
+
+    async def _shrink(self, share: _Share, size: int, run: SpaceRun) -> bool:
+        """Prunes the oldest messages of one kind. True when that kind is down to `size`, and the store is too large."""
+        if size != share.size:
+            share.size, share.cutoff, share.measure_at, share.measurement = size, -inf, -inf, None
+        if not await self._prune_to_cutoff(share, run):
+            return False
+        if run.now < share.measure_at:
+            return share.measurement is not None
+        if share.measurement is None or share.measurement.room < 0:
+            share.measurement = _Measurement(size)
+        await self._measure(share, share.measurement, run)
+        return await self._prune_to_cutoff(share, run)
+
+    async def _measure(self, share: _Share, state: _Measurement, run: SpaceRun) -> None:
+        """Moves the cutoff to the end of the newest message that does not fit into the share. A measurement for which
+        the run has no time changes nothing, and continues in the next run."""
+        loop = asyncio.get_running_loop()
+        while state.room >= 0:
+            if not run.has_time:
+                return
+            begun, behind = loop.time(), (state.at, state.row)
+            found = await self._readers.read(_measure_page, share.condition, run.routes, behind, state.room)
+            state.at, state.row, size = found or (-inf, 0, state.room + 1)
+            state.room -= size
+            state.seconds += loop.time() - begun
+        share.cutoff = state.at
+        share.measure_at = run.now + MEASURING_PAUSE_FACTOR * (state.seconds - QUICK_S)
+
+    async def _prune_to_cutoff(self, share: _Share, run: SpaceRun) -> bool:
+        """Prunes the oldest messages until the store fits. True when it does not, and the cutoff is reached."""
+        routes = list(run.routes)
+        while run.has_time and await self._count_used(run) > run.space:
+            oldest = await self._readers.read(retention.find_oldest, share.condition, routes)
+            if oldest is None or oldest[0] > share.cutoff:
+                return True
+            at, route = oldest
+            # A whole chunk would take all messages of a quiet route, while busy routes keep older ones.
+            for before in (min(at + (run.now - at) / 20, share.cutoff), share.cutoff):
+                chunk: Pruned = await self._write(partial(_prune, share, route, before, self._parents))
+                run.pruned += chunk
+                if chunk.bodies or chunk.journeys:
+                    break
+            else:
+                routes.remove(route)  # its messages wait for their parts or their subscribers
+        return False
+
+
+def _prune(share: _Share, route: str, before: float, parents: WaitingParents, transaction: Transaction) -> Pruned:
+    return share.prune(transaction, route, before, parents)
+
+
+def _measure_page(
+    db: sqlite3.Connection, condition: str, routes: Sequence[str], behind: tuple[float, int], room: int
+) -> tuple[float, int, int] | None:
+    """End, row and summed bytes of the message at which the room or the page ends; None behind the last page."""
+    given = {"routes": msgspec.json.encode(routes).decode(), "at": behind[0], "row": behind[1], "room": room}
+    found = db.execute(_MEASURE.format(condition), {**given, "limit": PAGE_MESSAGES}).fetchone()
+    return None if found is None else (found[0], found[1], int(found[2]))

@@ -1,0 +1,25 @@
+"""The table `body`. No other module names the column with the content: they write through `insert`, and read through
+the functions here. The connection of an encrypted store seals and opens it; `body_file.py` reads large bodies."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from esb.engine.store.sqlite.bulk_insert import BulkInsert
+
+insert: Final = BulkInsert("body (id, sha256, size, media, data, file)").insert
+
+
+def content(alias: str = "b") -> str:
+    """Two columns for a query that joins the table: the bytes, and the name of the file that has them instead."""
+    return f"{alias}.data, {alias}.file"
+
+
+def locate(db: sqlite3.Connection, number: int) -> tuple[bytes | None, str | None] | None:
+    """A body's bytes or its file; None when it was pruned."""
+    found: tuple[bytes | None, str | None] | None = db.execute(_LOCATE, (number,)).fetchone()
+    return None if found is None or found == (None, None) else found
+
+
+_LOCATE: Final = f"SELECT {content()} FROM body b WHERE id = ?"

@@ -1,0 +1,50 @@
+"""All SQL on the table `cursor`: values by owner and name.
+
+An owner is a source, whose values are its checkpoints, or a part of the bus that saves small records: canary, alerts,
+replays, members. The name of a source begins with "route.", and no other owner's name does.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.encryption.statements import any_form, opened
+
+_OF_PREFIX = f"""SELECT source, value FROM cursor WHERE source >= :prefix AND source < :prefix || char(0x10ffff)
+AND name = '' AND (:part IS NULL OR instr({opened("value")}, :part))"""
+_READ = f"SELECT value FROM cursor WHERE source = ? AND name IN {any_form('?')}"
+
+
+def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
+    """One value; None when there is none."""
+    found = db.execute(_READ, (owner, name)).fetchone()
+    return None if found is None else found[0]
+
+
+def read_all(db: sqlite3.Connection, owner: str) -> dict[str, bytes]:
+    """The values of an owner, by name."""
+    return dict(db.execute("SELECT name, value FROM cursor WHERE source = ?", (owner,)))
+
+
+def read_unnamed(db: sqlite3.Connection, prefix: str = "", containing: bytes | None = None) -> dict[str, bytes]:
+    """The value with the empty name of each owner that begins with `prefix`, by owner."""
+    return dict(db.execute(_OF_PREFIX, {"prefix": prefix, "part": containing}))
+
+
+def save(db: sqlite3.Connection, owner: str, name: str, value: bytes) -> None:
+    """Saves a value in place of the one before."""
+    db.execute(
+        "INSERT INTO cursor (source, name, value) VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value",
+        (owner, name, value),
+    )
+
+
+def delete(db: sqlite3.Connection, owner: str, *names: str) -> None:
+    """Deletes these values of an owner."""
+    db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(owner, index_of(db, name)) for name in names])
+
+
+def read_values(db: sqlite3.Connection) -> list[tuple[str, bytes]]:
+    """Each value with its owner."""
+    return db.execute("SELECT source, value FROM cursor").fetchall()

@@ -1,0 +1,217 @@
+"""The versions of the schema since the first release. Each migration is one transaction: an interrupted one leaves the
+store old or new, never between. A store of a newer version is refused."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from uuid import uuid4
+
+from esb.engine.store.journal_chain import chain_older_records
+from esb.engine.store.outbox.accounting import IS_PROBE
+from esb.engine.store.outbox.file_names import fold_text, received_name
+from esb.engine.store.outbox.rows import unpack_values
+from esb.errors import StoreCorrupt, StoreError
+
+APPLICATION_ID = 0x45534231
+"""The id of esb's files in SQLite's header ("ESB1")."""
+SCHEMA_FILE = Path(__file__).with_name("schema.sql")
+
+
+def _add_governance(db: sqlite3.Connection) -> None:
+    for statement in split_statements(SCHEMA_FILE.with_name("governance.sql").read_text()):
+        db.execute(statement)
+    chain_older_records(db)
+
+
+MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
+    """CREATE TABLE receipt (
+        id INTEGER PRIMARY KEY, node TEXT NOT NULL, data BLOB NOT NULL, at REAL NOT NULL,
+        sent INTEGER NOT NULL DEFAULT 0
+    ) STRICT;
+    CREATE INDEX receipt_unsent ON receipt (id) WHERE sent = 0;
+    CREATE INDEX delivery_forwarded ON delivery (target, id) WHERE state = 'forwarded';
+    """,
+    """CREATE TABLE keyring (
+        scope TEXT NOT NULL, key TEXT NOT NULL, node TEXT NOT NULL, sha256 BLOB NOT NULL, expires REAL NOT NULL,
+        PRIMARY KEY (scope, key)
+    ) STRICT, WITHOUT ROWID;
+    CREATE INDEX keyring_expires ON keyring (expires);
+    """,
+    f"CREATE INDEX message_probe ON message (route, state) WHERE {IS_PROBE};",
+    """ALTER TABLE state ADD COLUMN held INTEGER NOT NULL DEFAULT 0;
+    ALTER TABLE state ADD COLUMN since REAL;
+    ALTER TABLE state ADD COLUMN table_hash TEXT NOT NULL DEFAULT '';
+    ALTER TABLE state ADD COLUMN about BLOB;
+    CREATE INDEX state_due ON state (due) WHERE due IS NOT NULL;
+    CREATE INDEX state_held ON state (route, step, since) WHERE held > 0;
+    CREATE TABLE item (
+        round INTEGER NOT NULL, step TEXT NOT NULL, place INTEGER NOT NULL, message INTEGER NOT NULL, value BLOB,
+        PRIMARY KEY (round, step, place, message)
+    ) STRICT, WITHOUT ROWID;
+    """,
+    """CREATE TABLE answer (
+        message INTEGER NOT NULL, step INTEGER NOT NULL, target TEXT NOT NULL, about BLOB NOT NULL, data BLOB,
+        PRIMARY KEY (message, step, target)
+    ) STRICT;
+    CREATE INDEX message_asks ON message (id) WHERE open = 1 AND stage >= 'remote:' AND stage < 'remote;';
+    CREATE INDEX delivery_asks ON delivery (expires) WHERE nr >= 1000 AND expires IS NOT NULL AND ended_at IS NULL;
+    """,
+    """ALTER TABLE delivery ADD COLUMN batch TEXT NOT NULL DEFAULT '';
+    CREATE INDEX delivery_batch ON delivery (batch, id) WHERE batch <> '' AND state = 'due';
+    """,
+    """CREATE TABLE event (
+        seq INTEGER PRIMARY KEY AUTOINCREMENT, topic TEXT NOT NULL, message INTEGER NOT NULL, at REAL NOT NULL
+    ) STRICT;
+    CREATE INDEX event_topic ON event (topic, seq);
+    CREATE INDEX event_message ON event (message);
+    CREATE TABLE subscription (
+        name TEXT PRIMARY KEY, pattern TEXT NOT NULL, position INTEGER NOT NULL, round INTEGER NOT NULL DEFAULT 0,
+        live INTEGER NOT NULL DEFAULT 1
+    ) STRICT, WITHOUT ROWID;
+    """,
+    """ALTER TABLE answer ADD COLUMN nr INTEGER;
+    ALTER TABLE answer ADD COLUMN kept TEXT;
+    """,
+    """CREATE TABLE heard (
+        pair TEXT NOT NULL, old INTEGER NOT NULL, target TEXT NOT NULL, message TEXT NOT NULL, at REAL NOT NULL,
+        answer BLOB NOT NULL, PRIMARY KEY (pair, old)
+    ) STRICT;
+    CREATE INDEX heard_target ON heard (target, at);
+    CREATE TABLE comparison (
+        target TEXT NOT NULL, what TEXT NOT NULL, n INTEGER NOT NULL, first REAL NOT NULL, last REAL NOT NULL,
+        example TEXT NOT NULL, message TEXT NOT NULL, PRIMARY KEY (target, what)
+    ) STRICT, WITHOUT ROWID;
+    """,
+    """DROP INDEX delivery_batch;
+    CREATE INDEX delivery_batch ON delivery (batch, id)
+        WHERE batch <> '' AND state IN ('due', 'forwarded', 'parked', 'dead');
+    """,
+    """CREATE TABLE sent (
+        delivery INTEGER PRIMARY KEY ON CONFLICT REPLACE, route TEXT NOT NULL, delivered_at REAL,
+        body INTEGER NOT NULL, record BLOB NOT NULL
+    ) STRICT;
+    CREATE INDEX sent_delivered ON sent (route, delivered_at) WHERE delivered_at IS NOT NULL;
+    CREATE INDEX message_held_age ON message (route, closed_at) WHERE state IN ('quarantined', 'unmatched', 'dead');
+    """
+    + SCHEMA_FILE.with_name("kept_counts.sql").read_text(),
+    SCHEMA_FILE.with_name("search_indexes.sql").read_text(),
+    SCHEMA_FILE.with_name("account_totals.sql").read_text(),
+    SCHEMA_FILE.with_name("source_ids.sql").read_text(),
+    SCHEMA_FILE.with_name("state_indexes.sql").read_text(),
+    SCHEMA_FILE.with_name("counters.sql").read_text(),
+    SCHEMA_FILE.with_name("tables.sql").read_text(),
+    _add_governance,
+)
+"""MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
+
+NUMBERED_TABLES = ("body", "message", "delivery")
+
+
+def schema_version() -> int:
+    """The version that this esb writes."""
+    return 1 + len(MIGRATIONS)
+
+
+def create_schema(db: sqlite3.Connection, node: str) -> None:
+    """Creates an empty store of the newest version in one transaction, with an id of its own for this node."""
+    db.execute("BEGIN IMMEDIATE")
+    for statement in split_statements(SCHEMA_FILE.read_text()):
+        db.execute(statement)
+    db.execute("INSERT INTO node (id, generation) VALUES (?, 1)", (f"{node}-{uuid4().hex[:8]}",))
+    db.execute(f"PRAGMA application_id = {APPLICATION_ID}")
+    for number in range(1, schema_version()):
+        _apply(db, number)
+    db.execute("COMMIT")
+
+
+def check_version(db: sqlite3.Connection, file: Path) -> None:
+    """Raises StoreCorrupt for the file of another program, StoreError for one that a newer esb wrote."""
+    mark = db.execute("PRAGMA application_id").fetchone()[0]
+    if mark != APPLICATION_ID:
+        raise StoreCorrupt(f"{file} is a database of another program: move it away")
+    found = db.execute("PRAGMA user_version").fetchone()[0]
+    if found > schema_version():
+        raise StoreError(
+            f"{file} was written by a newer esb (schema {found}; this one knows {schema_version()}):"
+            " start the newer esb",
+            code="S550",
+        )
+
+
+def needs_migration(db: sqlite3.Connection) -> bool:
+    """Whether an older esb wrote the store."""
+    return bool(db.execute("PRAGMA user_version").fetchone()[0] < schema_version())
+
+
+def add_stand_ins(db: sqlite3.Connection) -> None:
+    """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
+    script = ""
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sent'").fetchone() is None:
+        script += SCHEMA_FILE.with_name("older_store.sql").read_text()
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'file_name'").fetchone() is None:
+        _add_functions(db)
+        script += """CREATE TEMP VIEW file_name AS
+            SELECT id AS message, folded_file_name(source) AS name FROM message WHERE made = 'source';"""
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'account_total'").fetchone() is None:
+        script += "CREATE TEMP TABLE account_total AS SELECT book, name, entry, sum(n) n FROM account GROUP BY 1, 2, 3;"
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is None:
+        script += SCHEMA_FILE.with_name("counters.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'draft'").fetchone() is None:
+        script += SCHEMA_FILE.with_name("tables.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'caller_day'").fetchone() is None:
+        script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
+    if script:
+        db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
+
+
+def migrate(db: sqlite3.Connection) -> int:
+    """Runs every missing migration in a transaction of its own; returns how many there were."""
+    before: int = db.execute("PRAGMA user_version").fetchone()[0]
+    for number in range(before, schema_version()):
+        db.execute("BEGIN IMMEDIATE")
+        try:
+            _apply(db, number)
+            db.execute("COMMIT")
+        except BaseException:
+            if db.in_transaction:
+                db.execute("ROLLBACK")
+            raise
+    return schema_version() - before
+
+
+def _apply(db: sqlite3.Connection, number: int) -> None:
+    """Runs one migration, from this version to the next, within the open transaction."""
+    step = MIGRATIONS[number - 1]
+    _add_functions(db)
+    if callable(step):
+        step(db)
+    else:
+        for statement in split_statements(step):
+            db.execute(statement)
+    db.execute(f"PRAGMA user_version = {number + 1}")
+
+
+def _add_functions(db: sqlite3.Connection) -> None:
+    """Adds the SQL functions that migrations and stand-ins use."""
+    db.create_function("folded_file_name", 1, lambda source: fold_text(received_name(unpack_values(source))))
+
+
+def split_statements(script: str) -> Iterator[str]:
+    """The statements of a script, one by one: executescript() would commit the open transaction."""
+    lines: list[str] = []
+    for line in script.splitlines():
+        lines.append(line)
+        # For SQLite 3.54 a comment behind the semicolon is not complete without the end of its line.
+        if sqlite3.complete_statement("\n".join(lines) + "\n"):
+            yield "\n".join(lines)
+            lines = []
+
+
+def last_row_numbers(db: sqlite3.Connection) -> tuple[int, int, int]:
+    """The last row numbers given out: of bodies, messages, deliveries."""
+    saved = db.execute("SELECT body, message, delivery FROM node").fetchone()
+    found = [db.execute(f"SELECT coalesce(max(id), 0) FROM {table}").fetchone()[0] for table in NUMBERED_TABLES]
+    body, message, delivery = (max(pair) for pair in zip(saved, found, strict=True))
+    return body, message, delivery

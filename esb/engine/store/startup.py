@@ -1,0 +1,169 @@
+"""The start of a store, before it is used: checks the file, counts the work that was in progress, and detects a jump of
+the clock."""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from esb.admin.store import dead_letters
+from esb.clock import Clock, SystemClock
+from esb.engine.store import restored_copy
+from esb.engine.store.encryption.key_records import StoreKeys, read_keys
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import open_checks
+from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key
+from esb.errors import StoreCorrupt
+from esb.features.encryption import row_conversion
+
+log = logging.getLogger("esb.store")
+
+CRASH_MEMORY_S = {"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0}
+"""Seconds for which a crash counts against the item that was in progress."""
+MIN_CLOCK_JUMP_S = 3600.0
+"""Seconds by which the clock must differ to count as a jump."""
+TOLERATED_STEP_BACK_S = 10.0
+"""Seconds by which a clock may go back without consequence."""
+MAX_DOWNTIME_S = 30 * 86400.0
+"""A longer downtime is more likely a wrong clock, when the machine cannot measure it because it was restarted."""
+
+_BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
+
+
+class StartReport(Struct, frozen=True, kw_only=True):
+    """The findings of the start."""
+
+    clean: bool
+    check_later: bool
+    clock_jump: float
+    poisoned: int
+    node: str
+    generation: int
+    crashes: Mapping[tuple[str, str], int]
+    waiting: Mapping[str, tuple[int, int]]
+    files: frozenset[str]
+    keys: StoreKeys
+
+    @staticmethod
+    def crash_key(key: str | bytes) -> str:
+        """How a source message id or a body's hash is written in the table of crashes."""
+        return encode_key(key).hex()
+
+
+def begin_run(
+    db: sqlite3.Connection, folder: Path, journal: InflightJournal, clock: Clock, numbers: RowNumbers
+) -> StartReport:
+    """Checks the file and counts the work that was in progress. From now on the end is unclean until it is recorded as
+    clean.
+
+    Raises StoreCorrupt: the file is kept, nothing is accepted.
+    """
+    file = folder / open_checks.DATABASE_NAME
+    clean = db.execute("SELECT clean FROM node").fetchone()[0]
+    small = file.stat().st_size <= open_checks.MAX_CHECK_BYTES
+    if not clean:
+        log.warning("esb was not shut down properly%s", "; checking the database" if small else "")
+        finding = open_checks.check_integrity(db) if small else ""
+        if finding:
+            raise StoreCorrupt(f"{file} is damaged: {finding}; it was not changed")
+    lost = open_checks.find_lost_rows(db, journal.committed)
+    if lost:
+        raise StoreCorrupt(
+            f"{file} is older than what was committed ({lost}): its -wal file is missing, or an older copy was put in"
+            f" its place. Put the newer file back; to continue without the lost data, remove {folder / 'inflight'}",
+            code="S531",
+        )
+    jump = _clock_jump(db, clock)
+    db.execute("BEGIN IMMEDIATE")
+    row_conversion.begin(db)
+    transaction = Transaction(db, numbers, clock.now())
+    poisoned = _count_crashes(transaction, journal)
+    _shift_due_times(transaction)
+    restored_copy.start_copy(transaction, folder)
+    save_clock(transaction)
+    db.execute("UPDATE node SET clean = 0")
+    db.execute("COMMIT")
+    restored_copy.save_file_numbers(folder)
+    node, generation = db.execute("SELECT id, generation FROM node").fetchone()
+    now = clock.now()
+    crashes = {
+        key: n
+        for kind, seconds in CRASH_MEMORY_S.items()
+        for key, n in engine_queries.crash_counts(db, now - seconds).items()
+        if key[0] == kind
+    }
+    return StartReport(
+        clean=bool(clean),
+        check_later=not clean and not small,
+        clock_jump=jump,
+        poisoned=poisoned,
+        node=node,
+        generation=generation,
+        crashes=crashes,
+        waiting=engine_queries.waiting_by_target(db),
+        files=frozenset(engine_queries.body_file_names(db)),
+        keys=read_keys(db),
+    )
+
+
+def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:
+    deliveries = [decode_row(mark) for kind, mark in journal.left_over if kind == "delivery"]
+    others = [(kind, mark.hex()) for kind, mark in journal.left_over if kind != "delivery"]
+    parked = dead_letters.count_crashes(transaction, deliveries, others)
+    if parked:
+        log.error("%d deliveries are parked: the process died several times while they were sent", parked)
+    return parked
+
+
+def _clock_jump(db: sqlite3.Connection, clock: Clock) -> float:
+    """Seconds that the wall clock moved more than time went by; 0 when it did not, or when that is unknown."""
+    seen, boot, up = db.execute("SELECT seen, boot, up FROM node").fetchone()
+    if seen is None:
+        return 0.0
+    elapsed: float = clock.now() - seen
+    if isinstance(clock, SystemClock) and boot is not None and boot == _boot_id():
+        jump = elapsed - (_uptime_s() - up)
+        return jump if abs(jump) > MIN_CLOCK_JUMP_S else 0.0
+    return elapsed if elapsed < -MIN_CLOCK_JUMP_S or elapsed > MAX_DOWNTIME_S else 0.0
+
+
+def _shift_due_times(transaction: Transaction) -> None:
+    """Moves due times when the clock was set back, so that nothing waits longer than planned."""
+    seen = transaction.db.execute("SELECT seen FROM node").fetchone()[0]
+    back = 0.0 if seen is None else seen - transaction.now
+    if back > TOLERATED_STEP_BACK_S:
+        log.warning("the clock was set back by %.0f s: waiting times are adjusted", back)
+        transaction.db.execute(
+            "UPDATE delivery SET due = max(due - ?, ?) WHERE state = 'due' AND due > ?",
+            (back, transaction.now, transaction.now),
+        )
+        transaction.db.execute(
+            "UPDATE state SET due = max(due - ?, ?) WHERE due > ?", (back, transaction.now, transaction.now)
+        )
+
+
+def _boot_id() -> str | None:
+    return _BOOT_ID_FILE.read_text().strip() if _BOOT_ID_FILE.exists() else None
+
+
+def _uptime_s() -> float:
+    """Seconds since the machine was started, sleep included: no wall clock changes it."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def save_clock(transaction: Transaction) -> None:
+    """Saves the time, and the machine's own uptime with it."""
+    transaction.db.execute("UPDATE node SET seen = ?, boot = ?, up = ?", (transaction.now, _boot_id(), _uptime_s()))
+
+
+def mark_clean_end(transaction: Transaction) -> None:
+    """Records the clean end; the last transaction of a run."""
+    save_clock(transaction)
+    transaction.db.execute("UPDATE node SET clean = 1")

@@ -1,0 +1,186 @@
+"""The queue of the writer, and the choice of its next transaction. No acceptance waits for a timer."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from esb.engine.store.outbox import lifecycle
+from esb.engine.store.outbox.rows import Draft
+from esb.engine.store.records import Settlement
+
+T = TypeVar("T")
+
+MAX_BATCH_ITEMS = 1000
+"""Messages (and outcomes) of one transaction at most."""
+MAX_BATCH_BYTES = 16_000_000
+"""Bytes of the bodies in one transaction, about."""
+HOLD_S = 0.04
+"""Seconds for which plain outcomes may wait while many messages arrive. Each would delay an acceptance."""
+BUSY_DRAFTS = 8
+"""Acceptances within HOLD_S that count as many."""
+LARGE_BATCH_DRAFTS = 16
+"""Acceptances of a transaction that takes the waiting outcomes along."""
+
+
+class Outcomes(NamedTuple):
+    """Outcomes that are committed together. The future gets all results, or with `is_single` the only one."""
+
+    items: Sequence[Settlement]
+    future: asyncio.Future[Any]
+    is_single: bool
+
+
+class Job(Generic[T]):
+    """Any other write: a function that runs in a transaction of its own, or on the bare connection
+    (`outside_transaction`)."""
+
+    __slots__ = ("call", "future", "outside_transaction")
+
+    def __init__(self, call: Callable[..., T], future: asyncio.Future[T], *, outside_transaction: bool = False) -> None:
+        self.call = call
+        self.future = future
+        self.outside_transaction = outside_transaction
+
+
+class Batch:
+    """The contents of one transaction: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item
+    alone, after its batch has failed."""
+
+    __slots__ = ("delivered", "drafts", "is_isolated", "settlements")
+
+    def __init__(
+        self,
+        drafts: list[Draft],
+        delivered: list[Outcomes],
+        settlements: list[Outcomes],
+        *,
+        is_isolated: bool = False,
+    ) -> None:
+        self.drafts = drafts
+        self.delivered = delivered
+        self.settlements = settlements
+        self.is_isolated = is_isolated
+
+    def __len__(self) -> int:
+        return len(self.drafts) + len(self.delivered) + len(self.settlements)
+
+    def split(self) -> list[Batch]:
+        """Each item as a batch of its own, outcomes first: nothing may block them."""
+        others = [*self.delivered, *self.settlements]
+        return [
+            *(Batch([], [], [item], is_isolated=True) for item in others),
+            *(Batch([item], [], [], is_isolated=True) for item in self.drafts),
+        ]
+
+
+class WriteQueue:
+    """Acceptances, outcomes and jobs, each in their order."""
+
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._loop = asyncio.get_running_loop()
+        self._drafts: deque[Draft] = deque()
+        self._delivered: list[Outcomes] = []
+        self._settlements: list[Outcomes] = []
+        self._jobs: list[Job[Any]] = []
+        self._waiter: asyncio.Future[None] | None = None
+        self._hold: asyncio.TimerHandle | None = None
+        self._accepted_at: deque[float] = deque(maxlen=BUSY_DRAFTS)
+
+    def add_draft(self, item: Draft) -> None:
+        self._drafts.append(item)
+        if self._waiter is not None:
+            self._wake()
+
+    def add_outcomes(self, outcomes: Outcomes) -> None:
+        if not (outcomes.items and all(map(lifecycle.is_simple_delivered, outcomes.items))):
+            self._settlements.append(outcomes)
+            self._end_hold()
+            return
+        if not self._delivered and self._is_busy():
+            self._hold = self._loop.call_later(HOLD_S, self._end_hold)
+        self._delivered.append(outcomes)
+        if self._hold is None:
+            self._wake()
+
+    def add_job(self, job: Job[Any]) -> None:
+        self._jobs.append(job)
+        self._end_hold()
+
+    def put_back(self, batch: Batch) -> None:
+        """The outcomes of this batch are the next ones again."""
+        self._delivered[:0] = batch.delivered
+        self._settlements[:0] = batch.settlements
+
+    def close(self) -> None:
+        """`wait` returns False as soon as everything is taken."""
+        self.is_closed = True
+        self._end_hold()
+
+    def _is_busy(self) -> bool:
+        return len(self._accepted_at) == BUSY_DRAFTS and self._loop.time() - self._accepted_at[0] < HOLD_S
+
+    def _end_hold(self) -> None:
+        if self._hold is not None:
+            self._hold.cancel()
+            self._hold = None
+        self._wake()
+
+    def _wake(self) -> None:
+        waiter, self._waiter = self._waiter, None
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the writer waits, and nothing waits for the writer."""
+        return self._waiter is not None and not self._delivered
+
+    async def wait(self) -> bool:
+        """Waits for something to write. Returns False when the queue is closed and empty."""
+        while not (self._drafts or self._settlements or self._jobs or (self._delivered and self._hold is None)):
+            if self.is_closed:
+                return False
+            self._waiter = self._loop.create_future()
+            await self._waiter
+        return True
+
+    def take_batch(self) -> Batch:
+        """Takes the queued items, up to the size of one transaction. An acceptance whose sender has gone is written all
+        the same: the sender may have read the loss of the connection as success."""
+        drafts: list[Draft] = []
+        size = 0
+        while self._drafts and len(drafts) < MAX_BATCH_ITEMS and size < MAX_BATCH_BYTES:
+            item = self._drafts.popleft()
+            drafts.append(item)
+            size += sum([row[2] for row in item.bodies])
+        if len(drafts) >= LARGE_BATCH_DRAFTS or self._settlements or self._jobs:
+            self._end_hold()
+        delivered = _take_outcomes(self._delivered) if self._hold is None else []
+        return Batch(drafts, delivered, _take_outcomes(self._settlements))
+
+    def note_committed(self, batch: Batch) -> None:
+        """Notes how many messages arrive."""
+        self._accepted_at.extend([self._loop.time()] * min(len(batch.drafts), BUSY_DRAFTS))
+
+    def take_jobs(self) -> list[Job[Any]]:
+        jobs, self._jobs = self._jobs, []
+        return jobs
+
+    def take_rest(self) -> Batch:
+        """Closes the queue and takes all acceptances and outcomes."""
+        self.close()
+        return Batch(list(self._drafts), self._delivered, self._settlements)
+
+
+def _take_outcomes(waiting: list[Outcomes]) -> list[Outcomes]:
+    """Removes and returns the oldest outcomes: about MAX_BATCH_ITEMS at most."""
+    count = bisect_left(list(accumulate([len(outcomes.items) for outcomes in waiting])), MAX_BATCH_ITEMS) + 1
+    taken = waiting[:count]
+    del waiting[:count]
+    return taken

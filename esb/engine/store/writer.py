@@ -1,0 +1,411 @@
+"""The task that owns the writing connection: group commit.
+
+Everything that arrives while one transaction is being fsynced goes into the next one. A whole transaction is one call
+into the connection's thread, so that no cancelled caller can leave it half done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from esb.clock import Clock
+from esb.engine.staged.store import replies
+from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions
+from esb.engine.store.outbox.lifecycle import ConcurrentChange
+from esb.engine.store.outbox.rows import Draft, draft_acceptance
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import Settlement, SettlementResult, Stored
+from esb.engine.store.sqlite.connection import Connection
+from esb.engine.store.sqlite.disk_reserve import DiskReserve
+from esb.engine.store.sqlite.open_checks import as_store_error, primary_code
+from esb.engine.store.write_queue import Batch, Job, Outcomes, WriteQueue
+from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
+
+log = logging.getLogger("esb.store")
+T = TypeVar("T")
+
+REOPEN_DELAY_S = 1.0
+"""Seconds until a connection that could not be opened is tried again, when something is to be written."""
+LOCK_TIMEOUT_S = 10.0
+"""Seconds to wait for a locked file before senders are refused."""
+
+
+class CommitUnknown(Exception):
+    """COMMIT raised: the transaction may or may not be on disk."""
+
+    def __init__(self, cause: sqlite3.Error) -> None:
+        super().__init__(str(cause))
+        self.cause = cause
+
+
+class Writer:
+    """Commits the queued writes. Opened by `open_store`; runs until it is closed and everything submitted is on disk or
+    refused.
+
+    `on_commit` is called on the event loop for each transaction that is on disk, before its callers get their results;
+    `on_stored` then for each acceptance in it, in order, also when the sender no longer waits. `on_reopen` gets the
+    waiting rows and bytes by target, read from the file, when the connection had to be opened again.
+    """
+
+    def __init__(self, connection: Connection, clock: Clock, space: DiskReserve, node: str) -> None:
+        self.refusal: StoreError | None = None
+        self.clock_unconfirmed = False
+        self.on_commit: Callable[[Transaction], None] = lambda transaction: None
+        self.on_stored: Callable[[Draft], None] = lambda item: None
+        self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
+        self.senders: replies.Senders = replies.NO_SENDERS
+        self._connection = connection
+        self._clock = clock
+        self._space = space
+        self._node = node
+        self._queue = WriteQueue()
+        self._connection_error: sqlite3.Error | None = None
+        self._reopen_at = 0.0
+        self._loop = asyncio.get_running_loop()
+
+    def enqueue_draft(self, item: Draft) -> None:
+        """Queues an acceptance; its future is resolved when it is on disk."""
+        self._queue.add_draft(item)
+
+    def enqueue_settlement(self, item: Settlement) -> asyncio.Future[SettlementResult]:
+        """Queues the outcome of a delivery."""
+        return self._enqueue_outcomes((item,), is_single=True)
+
+    def enqueue_settlements(self, items: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
+        """Queues outcomes for one transaction."""
+        return self._enqueue_outcomes(items, is_single=False)
+
+    def _enqueue_outcomes(self, items: Sequence[Settlement], *, is_single: bool) -> asyncio.Future[Any]:
+        future = self._loop.create_future()
+        if self._queue.is_closed:
+            future.set_exception(StoreError("the store is closed"))
+        else:
+            self._queue.add_outcomes(Outcomes(items, future, is_single))
+        return future
+
+    def enqueue_transaction(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
+        """Queues a function that runs in a transaction of its own. The future gives its result when that is on disk."""
+        return self._enqueue_job(call, outside_transaction=False)
+
+    def run_outside_transaction(self, call: Callable[[sqlite3.Connection], T]) -> asyncio.Future[T]:
+        """Queues a function of the bare connection, for statements that SQLite runs only outside a transaction."""
+        return self._enqueue_job(call, outside_transaction=True)
+
+    def _enqueue_job(self, call: Callable[..., T], *, outside_transaction: bool) -> asyncio.Future[T]:
+        future: asyncio.Future[T] = self._loop.create_future()
+        if self._queue.is_closed:
+            future.set_exception(StoreError("the store is closed"))
+            return future
+        self._queue.add_job(Job(call, future, outside_transaction=outside_transaction))
+        return future
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is being written and nothing waits to be written."""
+        return self._queue.is_idle
+
+    @property
+    def is_closing(self) -> bool:
+        return self._queue.is_closed
+
+    def close(self) -> None:
+        """Accepts nothing new; `run` ends when all is written."""
+        self._queue.close()
+
+    async def run(self) -> None:
+        """Commits batch after batch. Nothing outside this task uses the connection."""
+        try:
+            while await self._queue.wait():
+                batch = self._queue.take_batch()
+                if len(batch):
+                    await self._commit(batch)
+                    self._queue.note_committed(batch)
+                for job in self._queue.take_jobs():
+                    await self._run_job(job)
+        finally:  # something still waits when the task was ended from outside
+            error = StoreError("the store was closed before this was written")
+            self._fail_batch(self._queue.take_rest(), error)
+            for job in self._queue.take_jobs():
+                _resolve(job.future, error)
+
+    async def _commit(self, batch: Batch) -> None:
+        """Commits one transaction. A batch that fails as a whole is repeated item by item, so that only the faulty item
+        is refused."""
+        if self._connection_error and not await self._reopen(self._connection_error):
+            self._fail_batch(batch, self.refusal or StoreError("the store cannot be opened"))
+            return
+        batch = self._refuse_drafts(batch)
+        batch.drafts = [item for item in batch.drafts if item.after is None or _keeps_order(item, item.after)]
+        if not len(batch):
+            return
+        try:
+            transaction, settled = await self._run_unlocked(self._write_batch, batch)
+        except CommitUnknown as unknown:
+            await self._resolve_unknown_commit(batch, unknown)
+        except ConcurrentChange:  # raised before any draft was touched
+            await self._commit(Batch(batch.drafts, [], [*batch.delivered, *batch.settlements]))
+        except sqlite3.Error as error:
+            await self._handle_error(batch, error)
+        except Exception as error:
+            await self._handle_unstorable(batch, error)
+        else:
+            self._resolve_batch(batch, transaction, settled)
+
+    def _refuse_drafts(self, batch: Batch) -> Batch:
+        """Refuses acceptances while the disk is full or the file is damaged. Outcomes are always tried."""
+        refusal = (self.refusal or self._space.admission_error()) if batch.drafts else None
+        if refusal is None:
+            return batch
+        for item in batch.drafts:
+            _resolve(item.future, refusal)
+        return Batch([], batch.delivered, batch.settlements, is_isolated=batch.is_isolated)
+
+    def _write_batch(self, transaction: Transaction, batch: Batch) -> list[SettlementResult]:
+        """Writes the rows of a batch: in the connection's thread, between BEGIN and COMMIT."""
+        delivered = [item for outcomes in batch.delivered for item in outcomes.items]
+        settled = lifecycle.settle_delivered(transaction, delivered) if delivered else []
+        if batch.settlements:
+            settled += [
+                lifecycle.settle(transaction, item) for outcomes in batch.settlements for item in outcomes.items
+            ]
+        if batch.drafts:
+            if batch.is_isolated and idempotency.resolve_known_uid(transaction, batch.drafts[0]):
+                positions.save_positions(transaction, batch.drafts)
+                return settled
+            lifecycle.accept(transaction, batch.drafts)
+        return settled
+
+    def _resolve_batch(self, batch: Batch, transaction: Transaction, settled: Sequence[SettlementResult]) -> None:
+        self.on_commit(transaction)
+        for item in batch.drafts:
+            self._resolve_draft(item)
+        at = 0
+        for items, future, is_single in (*batch.delivered, *batch.settlements):
+            if not future.done():
+                future.set_result(settled[at] if is_single else settled[at : at + len(items)])
+            at += len(items)
+
+    def _resolve_draft(self, item: Draft) -> None:
+        self.on_stored(item)
+        _resolve(item.future, item.outcome)
+
+    async def _run_unlocked(self, call: Callable[..., T], *arguments: Any) -> tuple[Transaction, T]:
+        """Runs a transaction, and repeats it with random pauses while another program has the file locked. The event
+        loop goes on meanwhile."""
+        began = self._loop.time()
+        pause = 0.01
+        while True:
+            try:
+                return await self._connection.run(self._in_transaction, call, *arguments)
+            except sqlite3.OperationalError as error:
+                if primary_code(error) != sqlite3.SQLITE_BUSY or self._loop.time() - began > LOCK_TIMEOUT_S:
+                    raise
+            log.warning("the store is locked by another program: waiting")
+            await asyncio.sleep(pause * random.uniform(0.5, 1.5))
+            pause = min(pause * 2, 0.5)
+
+    def _in_transaction(self, db: sqlite3.Connection, call: Callable[..., T], *arguments: Any) -> tuple[Transaction, T]:
+        """Runs a function from BEGIN IMMEDIATE to COMMIT, in the connection's thread."""
+        db.execute("BEGIN IMMEDIATE")
+        try:
+            transaction = Transaction(
+                db, self._connection.numbers, self._clock.now(), self._node, clock_unconfirmed=self.clock_unconfirmed
+            )
+            made = call(transaction, *arguments)
+            if transaction.reply_notices:
+                replies.deliver_replies(transaction, self.senders)
+            transaction.entries.write(db)
+        except BaseException:
+            if db.in_transaction:
+                db.execute("ROLLBACK")
+            raise
+        try:
+            db.execute("COMMIT")
+        except sqlite3.Error as error:
+            if primary_code(error) == sqlite3.SQLITE_FULL and not db.in_transaction:
+                # The last frame of the transaction was not written. Senders need not wait for a check of the file.
+                raise
+            raise CommitUnknown(error) from error
+        return transaction, made
+
+    async def _commit_one_by_one(self, batch: Batch) -> None:
+        for single in batch.split():
+            single.drafts = [self._rebuild_draft(item) for item in single.drafts]
+            await self._commit(single)
+
+    def _rebuild_draft(self, item: Draft) -> Draft:
+        """Builds the rows of an acceptance again: the transaction that failed may have changed them."""
+        if item.acceptance is None or item.future is None:
+            return item
+        rebuilt = draft_acceptance(item.acceptance, self._connection.numbers, self._clock.now(), item.future)
+        rebuilt.after = item.after
+        return rebuilt
+
+    async def _handle_error(self, batch: Batch, error: sqlite3.Error) -> None:
+        """Handles an SQLite error. Nothing of the batch is on disk."""
+        kind = primary_code(error)
+        if kind == sqlite3.SQLITE_FULL:
+            await self._handle_full_disk(batch, as_store_error(error))
+            return
+        if kind == sqlite3.SQLITE_IOERR:
+            # A failed fsync or read says nothing about what the next one would: this connection is not used again.
+            await self._reopen(error)
+        elif kind in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+            self.stop_accepting(StoreCorrupt(f"the store is damaged ({error}); it was not changed"))
+        elif kind == sqlite3.SQLITE_BUSY:
+            self._handle_locked_file(batch)
+            return
+        elif len(batch) > 1 or not batch.is_isolated:
+            await self._commit_one_by_one(batch)
+            return
+        self._fail_batch(batch, as_store_error(error))
+
+    async def _handle_full_disk(self, batch: Batch, error: StoreError) -> None:
+        """Refuses acceptances; outcomes are tried again in the space that the reserve gave back."""
+        given_back = self._space.release()
+        rest = Batch([], batch.delivered, batch.settlements, is_isolated=batch.is_isolated)
+        self._fail_batch(Batch(batch.drafts, [], []) if given_back else batch, error)
+        if given_back and len(rest):
+            await self._commit(rest)
+
+    def _handle_locked_file(self, batch: Batch) -> None:
+        """Refuses acceptances with Busy and queues the outcomes again, unless the store is being closed."""
+        busy = Busy("the store is locked by another program")
+        if self._queue.is_closed:
+            self._fail_batch(batch, busy)
+            return
+        for item in batch.drafts:
+            _resolve(item.future, busy)
+        self._queue.put_back(batch)
+
+    async def _handle_unstorable(self, batch: Batch, error: Exception) -> None:
+        """Refuses a value that SQLite cannot hold: a lone surrogate in a header, a number over 64 bits."""
+        if len(batch) > 1 or not batch.is_isolated:
+            await self._commit_one_by_one(batch)
+            return
+        self._fail_batch(batch, unstorable_error(error))
+
+    def _fail_batch(self, batch: Batch, error: EsbError) -> None:
+        for item in batch.drafts:
+            _resolve(item.future, error)
+        for outcomes in (*batch.delivered, *batch.settlements):
+            _resolve(outcomes.future, error)
+
+    def stop_accepting(self, error: StoreError) -> None:
+        """Refuses everything from now on, for this reason."""
+        if self.refusal is None:
+            log.critical("no messages are accepted any more: %s", error)
+            self.refusal = error
+
+    async def _reopen(self, error: sqlite3.Error) -> bool:
+        if self._connection_error is not None and self._loop.time() < self._reopen_at:
+            return False
+        log.critical("the connection to the database failed (%s): it is opened again", error)
+        try:
+            await self._connection.reopen()
+            self.on_reopen(await self._connection.run(engine_queries.waiting_by_target))
+        except StoreCorrupt as damaged:
+            self.stop_accepting(damaged)
+        except (sqlite3.Error, StoreError, OSError) as again:
+            self._connection_error, self._reopen_at = error, self._loop.time() + REOPEN_DELAY_S
+            self.refusal = StoreError(f"the store cannot be opened again after {error}: {again}")
+        else:
+            self.refusal = None if self._connection_error is not None else self.refusal
+            self._connection_error = None
+            return True
+        return False
+
+    async def _resolve_unknown_commit(self, batch: Batch, unknown: CommitUnknown) -> None:
+        """Checks on a new connection which rows a COMMIT with an unknown outcome has written.
+
+        An acceptance counts as stored only when its message is found by its uid, so that no sender gets a false
+        confirmation. Outcomes are settled again, because settling twice changes nothing.
+        """
+        full = primary_code(unknown.cause) == sqlite3.SQLITE_FULL and self._space.release()
+        if not await self._reopen(unknown.cause):
+            self._fail_batch(batch, OutcomeUnknown(f"the commit failed: {unknown}"))
+            return
+        try:
+            found = await self._connection.run(_are_stored, batch.drafts)
+        except sqlite3.Error as error:
+            self._fail_batch(
+                batch, OutcomeUnknown(f"the commit failed: {unknown}; the store cannot be read either: {error}")
+            )
+            return
+        lost: StoreError = OutcomeUnknown(f"the commit failed: {unknown}")
+        if full:
+            lost = StoreFull("the disk is full")
+        for item, stored in zip(batch.drafts, found, strict=True):
+            if stored:
+                self._resolve_draft(item)
+            else:
+                _resolve(item.future, lost)
+        if batch.is_isolated:
+            self._fail_batch(Batch([], batch.delivered, batch.settlements), lost)
+        else:
+            await self._commit_one_by_one(Batch([], batch.delivered, batch.settlements))
+
+    async def _run_job(self, job: Job[Any]) -> None:
+        """Runs a job in a transaction of its own; its errors go to its caller."""
+        try:
+            if job.outside_transaction:
+                _resolve(job.future, await self._connection.run(job.call))
+                return
+            transaction, made = await self._run_unlocked(job.call)
+        except CommitUnknown as unknown:
+            await self._reopen(unknown.cause)
+            _resolve(job.future, OutcomeUnknown(f"the commit failed: {unknown}"))
+        except sqlite3.Error as error:
+            if primary_code(error) == sqlite3.SQLITE_FULL and self._space.release():
+                await self._run_job(job)
+                return
+            if primary_code(error) == sqlite3.SQLITE_IOERR:
+                await self._reopen(error)
+            _resolve(job.future, as_store_error(error))
+        except Exception as error:
+            _resolve(job.future, error)
+        else:
+            self.on_commit(transaction)
+            if not job.future.done():
+                job.future.set_result(made)
+
+
+def unstorable_error(error: Exception) -> EsbError:
+    """The error for a message that has no form on disk."""
+    if isinstance(error, EsbError):
+        return error
+    if not isinstance(error, (ValueError, TypeError, OverflowError)):
+        log.error("a message or an outcome could not be saved", exc_info=error)
+    return MessageError(f"the message cannot be stored: {error}", code="M286")
+
+
+def _keeps_order(item: Draft, earlier: asyncio.Future[Stored]) -> bool:
+    """Whether the draft before this one is stored, or is in the same transaction. Otherwise refuses this one."""
+    if earlier.done() and (earlier.cancelled() or earlier.exception() is not None):
+        _resolve(item.future, idempotency.behind_refused())
+        return False
+    return True
+
+
+def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:
+    """Which of these messages are on disk."""
+    return [
+        item.acceptance is not None
+        and isinstance(item.outcome, Stored)
+        and db.execute("SELECT 1 FROM message WHERE uid = ?", (item.outcome.uid,)).fetchone() is not None
+        for item in drafts
+    ]
+
+
+def _resolve(future: asyncio.Future[Any] | None, outcome: Any) -> None:
+    if future is None or future.done():
+        return
+    if isinstance(outcome, BaseException):
+        future.set_exception(outcome)
+    else:
+        future.set_result(outcome)

@@ -1,0 +1,1 @@
+"""The features of esb, one in each folder."""

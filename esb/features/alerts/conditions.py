@@ -1,0 +1,344 @@
+"""The conditions of `[alert.*]`, checked against the figures of one moment. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime, tzinfo
+from statistics import median
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.messages.waiting_reasons import code_title
+from esb.admin.monitoring.incidents import Status, halt_kind, is_paused_on_purpose, list_incidents
+from esb.config.model import Config
+from esb.config.policies.alerts import Alert, AlertSpec
+from esb.config.policies.opening_hours import OpeningHours
+from esb.config.sections.expressions import bus_time_zone
+from esb.engine.store.outbox.accounting import HOUR_S
+from esb.features.alerts.figures import compared_hours
+from esb.features.alerts.records import Finding, FindingKey, Kind
+from esb.features.alerts.trends import Trends
+from esb.redaction import printable
+
+MIN_WEEKS: Final = 2
+"""Earlier weeks that are needed to know the usual volume of an hour."""
+_ERROR_CODE: Final = re.compile(r"\bD\d{3}\b")
+_CLOSED_HALTS: Final = frozenset({"off", "window"})
+_HELD: Final[tuple[tuple[Kind, str], ...]] = (("dead", "dead"), ("parked", "parked"), ("quarantined", "quarantine"))
+"""Each condition, with its name in the status and in commands."""
+
+
+class Observation(Struct, frozen=True):
+    """The bus at one moment, over all workers and nodes that respond."""
+
+    config: Config
+    status: Status
+    figures: Mapping[str, Any]
+    trends: Trends
+    now: float
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether the store of a worker or node is missing in the figures."""
+        return any(item.get("absent") or item.get("alone") for item in (self.status, self.figures))
+
+
+class Undecided(Struct, frozen=True):
+    """A condition that cannot be evaluated now."""
+
+    subject: str
+    kind: Kind
+
+
+class Symptom(Struct, frozen=True):
+    """A condition that holds."""
+
+    subject: str
+    kind: Kind
+    title: str
+    command: str
+    page: str = "/"
+
+
+Result = Symptom | Undecided
+
+
+def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]:
+    """The findings of the alerts, and the keys of the findings that can be neither confirmed nor cleared."""
+    senders: dict[str, list[str]] = {}
+    for route in seen.status["routes"]:
+        for name in route.get("to", ()):
+            members = seen.config.targets[name].members if name in seen.config.targets else ()
+            for target in (name, *members):
+                senders.setdefault(target, []).append(route["name"])
+    findings: dict[FindingKey, Finding] = {}
+    undecided: set[FindingKey] = set()
+    for alert in seen.config.alerts.values():
+        for item in _check_alert(alert, seen, senders):
+            key = (alert.name, item.subject, item.kind)
+            if isinstance(item, Undecided):
+                undecided.add(key)
+            elif key not in findings:
+                findings[key] = Finding(
+                    alert=alert.name, subject=printable(item.subject), kind=item.kind, title=printable(item.title),
+                    command=item.command, page=item.page,
+                    routes=_affected_routes(item.subject, alert.spec, seen.config, senders),
+                )  # fmt: skip
+    return list(findings.values()), undecided
+
+
+def _affected_routes(
+    subject: str, spec: AlertSpec, config: Config, senders: Mapping[str, Sequence[str]]
+) -> tuple[str, ...]:
+    kind, _, name = subject.partition(".")
+    if (target := _target_of(subject)) is not None:
+        return tuple(item for item in senders.get(target, ()) if target in spec.targets or spec.covers_route(item))
+    route = name.partition(".")[0]
+    return (route,) if kind in ("route", "source", "login", "review", "drift") and route in config.routes else ()
+
+
+def _target_of(subject: str) -> str | None:
+    """The target of a subject such as `target.erp` or `ack.erp.ID`; None for other subjects."""
+    kind, _, name = subject.partition(".")
+    return name if kind == "target" else name.partition(".")[0] if kind == "ack" else None
+
+
+def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence[str]]) -> Iterator[Result]:
+    spec, status = alert.spec, seen.status
+
+    def covers_target(name: str) -> bool:
+        is_fed = any(route in spec.routes for route in senders.get(name, ()))
+        return is_fed or name in spec.targets or not (spec.routes or spec.targets)
+
+    for target in status["targets"]:
+        if covers_target(target["name"]):
+            yield from _check_down(spec, target, seen)
+            yield from _check_errors(spec, target["name"], seen)
+            yield from _check_age(spec, target, seen)
+            yield from _check_held(spec, "target", target, seen)
+    held = {item["name"]: item for item in status["held"]}
+    volumes = {item["name"]: item["hours"] for item in seen.figures["volumes"]}
+    for route in status["routes"]:
+        name = route["name"]
+        if spec.covers_route(name) and name in seen.config.routes:
+            yield from _check_held(spec, "route", held.get(name, {"name": name}), seen)
+            yield from _check_silence(alert, route, seen)
+            yield from _check_lag(spec, name, seen)
+            yield from _check_volume(alert, route, volumes.get(name, {}), seen)
+            yield from _check_refused_logins(spec, name, seen)
+            yield from _check_review(spec, route)
+    yield from _check_certificates(spec, seen)
+    yield from _check_disk(spec, seen)
+    for item in _list_problems(status) if spec.problems else ():
+        target_name = _target_of(item.subject)
+        routes = _affected_routes(item.subject, spec, seen.config, senders)
+        if covers_target(target_name) if target_name is not None else spec.covers_route(routes[0] if routes else ""):
+            yield item
+
+
+def _check_down(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
+    """A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may
+    have the deliveries that fail."""
+    name, halt = target["name"], target.get("halt")
+    subject, page = f"target.{name}", f"/ui/targets/{name}"
+    if not spec.down or halt_kind(target) == "off":
+        return
+    if is_paused_on_purpose(target):
+        yield Undecided(subject, "down")
+    elif halt_kind(target) == "broker":
+        yield Undecided(subject, "down")
+        yield Symptom("broker", "down", "The broker is not available", "esb nodes", "/ui/system")
+    elif halt is not None:
+        title = f"Target {name} gets nothing{_name_error(halt['why'])}"
+        yield Symptom(subject, "down", title, halt["type"] or f"esb waiting --target {name}", page)
+    elif target.get("failing"):
+        title = f"Target {name} fails{_name_error(target['failing'])}"
+        yield Symptom(subject, "down", title, f"esb waiting --target {name}", page)
+    elif seen.is_partial and not seen.trends.attempts(name, spec.resolve_after + spec.every, seen.now).delivered:
+        yield Undecided(subject, "down")
+
+
+def _name_error(reason: str) -> str:
+    """The code in a reason with its title. The reason itself may repeat a part of a message."""
+    found = _ERROR_CODE.search(reason)
+    return "" if found is None or code_title(found[0]) == found[0] else f" ({found[0]} {code_title(found[0])})"
+
+
+def _check_errors(spec: AlertSpec, name: str, seen: Observation) -> Iterator[Result]:
+    if spec.errors is None:
+        return
+    attempts = seen.trends.attempts(name, spec.over, seen.now)
+    count = attempts.failed + attempts.delivered
+    if count >= spec.minimum and attempts.failed / count > spec.errors:
+        title = f"Target {name}: {attempts.failed} of {count} attempts failed within {spec.over}"
+        yield Symptom(f"target.{name}", "errors", title, f"esb waiting --target {name}", f"/ui/targets/{name}")
+    elif not seen.trends.covers(spec.over, seen.now):
+        yield Undecided(f"target.{name}", "errors")
+
+
+def _check_age(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
+    """Deliveries wait on purpose for a window, but a pause by a person may have been forgotten."""
+    name, oldest = target["name"], target["oldest"]
+    if spec.age is None:
+        return
+    is_old = oldest is not None and seen.now - datetime.fromisoformat(oldest).timestamp() > spec.age
+    if is_old and halt_kind(target) not in _CLOSED_HALTS:
+        title = f"A delivery to {name} has waited for more than {spec.age}"
+        yield Symptom(f"target.{name}", "age", title, f"esb waiting --target {name}", f"/ui/targets/{name}")
+    elif is_old or seen.is_partial:
+        yield Undecided(f"target.{name}", "age")
+
+
+def _check_held(spec: AlertSpec, scope: str, counts: Status, seen: Observation) -> Iterator[Result]:
+    name = counts["name"]
+    for kind, word in _HELD:
+        limit, count = getattr(spec, kind), counts.get(word, 0)
+        if limit is not None and count >= limit:
+            noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
+            command = f"esb {word} list" + (f" --target {name}" if scope == "target" else "")
+            title, page = f"{scope.capitalize()} {name} has {noun}: {count}", f"/ui/held/{word}?{scope}={name}"
+            yield Symptom(f"{scope}.{name}", kind, title, command, page)
+        elif limit is not None and seen.is_partial:
+            yield Undecided(f"{scope}.{name}", kind)
+
+
+def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:
+    """The window of the alert, or else the one that all sources of the route have."""
+    windows = {source.window for source in config.routes[route].sources}
+    return alert.hours or (windows.pop() if len(windows) == 1 else None)
+
+
+def _check_silence(alert: Alert, route: Status, seen: Observation) -> Iterator[Result]:
+    name, limit = route["name"], alert.spec.silent
+    if limit is None or seen.config.routes[name].off:
+        return
+    if not seen.trends.has_exact_time(name):
+        yield Undecided(f"source.{name}", "silent")  # only a message ends a silence, and a restart does not
+    hours, zone = _hours_of(alert, name, seen.config), bus_time_zone(seen.config)
+    if route["paused"] or (hours is not None and not hours.is_open(seen.now, zone)):
+        if seen.now - seen.trends.last_message(name) > limit:
+            yield Undecided(f"source.{name}", "silent")
+    elif _is_silent(seen.trends.last_message(name), seen.now, limit, hours, zone):
+        title = f"Route {name} has had no message for {limit}" + (f" within {hours.text}" if hours else "")
+        yield Symptom(f"source.{name}", "silent", title, f"esb messages --route {name}", f"/ui/routes/{name}")
+
+
+def _is_silent(last: float, now: float, limit: float, hours: OpeningHours | None, zone: tzinfo) -> bool:
+    """Whether more than `limit` seconds of the open hours have passed since the last message."""
+    if hours is None or now - last <= limit:
+        return now - last > limit
+    silent_s = 0.0
+    while last < now and silent_s <= limit:
+        until = min(hours.next_change(last, zone) or now, now)
+        silent_s += until - last if hours.is_open(last, zone) else 0.0
+        last = until
+    return silent_s > limit
+
+
+def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
+    """Messages wait on purpose outside the hours of their source, but a pause may have been forgotten. A broker that
+    does not give the lag is a finding too: the alert would be blind."""
+    config, subject, page = seen.config.routes[route], f"source.{route}", f"/ui/routes/{route}"
+    if spec.lag is None or config.off:
+        return
+    zone = bus_time_zone(seen.config)
+    is_closed = all(item.window is not None and not item.window.is_open(seen.now, zone) for item in config.sources)
+    for key, command in (("lags", "esb sources"), ("subscriptions", "esb topics")):
+        for item in (item for item in seen.status.get(key, ()) if item["route"] == route):
+            is_behind = item["lag"] is not None and item["lag"] >= spec.lag
+            if (is_behind or item.get("error")) and not is_closed:
+                lag = f"has a lag of {item['lag']} messages" if is_behind else "cannot read its lag"
+                yield Symptom(subject, "lag", f"Route {route} {lag}", command, page)
+            elif is_behind or item["lag"] is None or (seen.is_partial and key == "subscriptions"):
+                yield Undecided(subject, "lag")
+
+
+def _check_volume(alert: Alert, route: Status, counts: Mapping[str, int], seen: Observation) -> Iterator[Result]:
+    """Compares the last full hour with the median of the same hour in earlier weeks. Closed hours are not compared. A
+    quiet hour does not show that a feed is back."""
+    name, spec, zone = route["name"], alert.spec, bus_time_zone(seen.config)
+    if spec.volume is None or seen.config.routes[name].off:
+        return
+    subject, window = f"source.{name}", _hours_of(alert, name, seen.config)
+    last, *earlier = hours = compared_hours(seen.now, zone)
+    known = {
+        hour: counts[str(hour)]
+        for hour in hours
+        if str(hour) in counts and (window is None or window.is_open((hour + 0.5) * HOUR_S, zone))
+    }
+    usual_counts = [known[hour] for hour in earlier if hour in known]
+    if last not in known or len(usual_counts) < MIN_WEEKS or seen.is_partial or route["paused"]:
+        yield Undecided(subject, "few")
+        return
+    count, usual = known[last], median(usual_counts)
+    if max(count, usual) < spec.minimum:
+        yield from () if count > usual else (Undecided(subject, "few"),)
+    elif abs(count - usual) > usual * spec.volume:
+        begin = datetime.fromtimestamp(last * HOUR_S, zone)
+        title = f"Route {name} had {count} messages in the hour from {begin:%H:%M}; other weeks had {usual:.0f}"
+        kind: Kind = "few" if count < usual else "many"
+        yield Symptom(subject, kind, title, f"esb messages --route {name}", f"/ui/routes/{name}")
+
+
+def _check_refused_logins(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
+    """Its subject is not that of the source: an incident there must not hide that somebody guesses."""
+    if spec.refused_logins is None:
+        return
+    if (count := seen.trends.refused_logins(route, spec.over, seen.now)) >= spec.refused_logins:
+        title = f"Route {route} has refused {count} logins within {spec.over}"
+        yield Symptom(f"login.{route}", "refused_logins", title, "esb check --explain A312", f"/ui/routes/{route}")
+    elif seen.is_partial or not seen.trends.covers(spec.over, seen.now):
+        yield Undecided(f"login.{route}", "refused_logins")
+
+
+def _check_review(spec: AlertSpec, route: Status) -> Iterator[Result]:
+    name = route["name"]
+    if spec.review and route.get("review_overdue"):
+        title = f"The review of route {name} was due on {route['review_by']}"
+        yield Symptom(f"review.{name}", "review", title, "esb check", f"/ui/routes/{name}")
+
+
+def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
+    """Nodes may have different files of one name; the one that ends first counts."""
+    for item in sorted(seen.figures["certificates"], key=lambda item: item["ends"]):
+        ends = datetime.fromisoformat(item["ends"])
+        if spec.certificate is not None and ends.timestamp() - seen.now < spec.certificate:
+            is_over = ends.timestamp() <= seen.now
+            noun = "key" if item["file"].startswith("secret:") else "certificate"
+            title = f"The {noun} {item['file']} {'ended' if is_over else 'ends'} on {ends:%Y-%m-%d}"
+            kind: Kind = "problem" if is_over else "certificate"
+            yield Symptom(f"certificate.{item['file']}", kind, title, "esb doctor", "/ui/system")
+
+
+def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
+    """Checks the disk. Its finding has the same subject as a store that refuses messages, because the cause is the
+    same."""
+    full = min((datetime.fromisoformat(text).timestamp() for text in seen.figures["disk_full"]), default=None)
+    if spec.disk_free is not None and seen.status["disk_free"] < spec.disk_free:
+        title = f"The disk of the store has less than {spec.disk_free} free"
+    elif spec.disk is not None and full is not None and full - seen.now < spec.disk:
+        title = f"The disk of the store will be full in {max(full - seen.now, 0) / (24 * HOUR_S):.1f} days"
+    else:
+        return
+    yield Symptom("store", "disk", title, "esb doctor", "/ui/system")
+
+
+def _list_problems(status: Status) -> Iterator[Symptom]:
+    """The problems of the status, without their reasons: a reason may repeat a part of a message."""
+    without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
+    for item in list_incidents({**status, "alerts": ()}):
+        command = item.command or "esb status"
+        if item.severity == "attention":
+            yield Symptom(item.component, "notice", item.title, command)
+        elif item.severity == "failing":
+            subject = "broker" if item.component in without_broker else _subject_of_failure(item.component)
+            yield Symptom(subject, "problem", item.title, command)
+
+
+def _subject_of_failure(component: str) -> str:
+    """Components with one cause get one subject: a route that is down is silent too, and a dead node is missing."""
+    if component.startswith("route."):
+        return f"source.{component.split('.')[1]}"
+    return "nodes" if component.startswith("node ") else component

@@ -1,0 +1,127 @@
+"""The figures that alerts need beside the status. Each worker and node gives its own, and they are merged."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime, timedelta, tzinfo
+from typing import Final, TypedDict
+
+import msgspec
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_types import NoParameters
+from esb.admin.serializers import NamedCount, format_time
+from esb.admin.store import disk_usage
+from esb.admin.store.hourly_volume import read_volumes
+from esb.config.model import Config, TlsOptions
+from esb.config.sections.expressions import bus_time_zone
+from esb.engine.routing.compiled_route import all_steps
+from esb.engine.store.outbox.accounting import HOUR_S
+from esb.features.alerts.records import read_incidents
+from esb.network.server_tls import not_after
+from esb.network.tls import Tls
+
+WEEKS: Final = 4
+"""The earlier weeks with which the volume of an hour is compared."""
+
+
+class Volume(TypedDict):
+    name: str
+    hours: dict[str, int]
+
+
+class CertificateEnd(TypedDict):
+    file: str
+    ends: str
+
+
+class IncidentCopies(TypedDict):
+    """The incidents of one store as JSON text, so that merging leaves them alone."""
+
+    name: str
+    incidents: str
+
+
+class AlertFigures(TypedDict):
+    failed: list[NamedCount]
+    refused_logins: list[NamedCount]
+    volumes: list[Volume]
+    certificates: list[CertificateEnd]
+    disk_full: list[str]
+    copies: list[IncidentCopies]
+
+
+def compared_hours(now: float, zone: tzinfo) -> list[int]:
+    """The last full hour, then the same hour on the local clock in earlier weeks, as hours since the epoch."""
+    last = datetime.fromtimestamp((now // HOUR_S - 1) * HOUR_S, zone)
+    return [int((last - timedelta(weeks=count)).timestamp() // HOUR_S) for count in range(WEEKS + 1)]
+
+
+async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
+    """Failed attempts and logins since the start, volumes by hour, certificates, the disk, and the incidents here."""
+    bus, config, now = control.require_bus(), control.config, control.current_time
+    specs = [alert.spec for alert in config.alerts.values()]
+    routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
+    volumes = await control.query(read_volumes, routes, compared_hours(now, bus_time_zone(config)))
+    has_certificates = any(item.certificate for item in specs)
+    incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
+    return {
+        "failed": [{"name": name, "count": count} for name, count in bus.counters.failed_attempts.items()],
+        "refused_logins": [{"name": name, "count": count} for name, count in bus.services.gate.refusals.items()],
+        "volumes": [
+            {"name": name, "hours": {str(at): n for at, n in hours.items()}} for name, hours in volumes.items()
+        ],
+        "certificates": await read_certificates(control) if has_certificates else [],
+        "disk_full": await _read_disk_full(control, now) if any(item.disk for item in specs) else [],
+        "copies": [{"name": bus.store.node, "incidents": incidents}],
+    }
+
+
+async def _read_disk_full(control: ControlBus, now: float) -> list[str]:
+    """The time at which the disk will be full; empty when it does not fill within ten years."""
+    days = (await control.query(disk_usage.read_forecast, control.config.data_folder, now)).full_in_days
+    return [] if days is None else [format_time(now + days * disk_usage.DAY_S)]
+
+
+async def read_certificates(control: ControlBus) -> list[CertificateEnd]:
+    """The ends of the certificates, and of the keys that the running steps use. `file` is the secret of a key."""
+    planners = () if control.bus is None else control.bus.planners.all().values()
+    asks = [ask for planner in planners for step in all_steps(planner.route) if (ask := step.members.key_ends)]
+    return await asyncio.to_thread(lambda: [*list_certificates(control.config), *_list_keys(dict.fromkeys(asks))])
+
+
+def _list_keys(asks: Iterable[Callable[[], Mapping[str, float]]]) -> list[CertificateEnd]:
+    """Steps may use one key for different purposes; the earliest end counts."""
+    ends = dict(sorted((item for ask in asks for item in ask().items()), reverse=True))
+    return [{"file": name, "ends": format_time(end)} for name, end in ends.items()]
+
+
+def list_certificates(config: Config) -> list[CertificateEnd]:
+    """The end of each certificate in the configuration. A bundle of authorities is left out: it may keep ended ones. A
+    file that cannot be read is the problem of the component that uses it."""
+    found: list[CertificateEnd] = []
+    for name, is_own in dict(_certificate_files(config)).items():
+        with suppress(OSError):
+            text = (config.folder / name).read_text("latin-1")
+            if is_own or text.count("-----BEGIN CERTIFICATE-----") == 1:
+                found.append({"file": name, "ends": format_time(not_after(text))})
+    return found
+
+
+def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
+    """Each file, and whether it is our own certificate."""
+    named = [(config.bus.broker_cert, True), (config.bus.broker_ca, False)]
+    named += [(channel.ca, False) for channel in config.channels.values()]
+    yield from ((name, is_own) for name, is_own in named if name)
+    components = [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
+    settings = [
+        (tls, config.folder) for tls in (config.bus.admin_tls, *(item.tls for item in config.listeners.values()))
+    ]
+    settings += [(item.option("tls"), item.folder or config.folder) for item in components]
+    for tls, folder in settings:
+        for key in ("cert", "ca", "client_ca") if isinstance(tls, (Tls, TlsOptions)) else ():
+            if name := getattr(tls, key, None):
+                yield os.path.relpath(folder / name, config.folder), key == "cert"

@@ -1,0 +1,78 @@
+"""The gauges from which Prometheus raises the same alarms as `[alert.*]`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from time import time
+
+from msgspec import Struct
+from prometheus_client import Metric
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.incidents import Status, is_paused_on_purpose
+from esb.admin.monitoring.status_gauges import gauge
+from esb.admin.store.dead_letter_queries import count_held_deliveries
+from esb.admin.store.route_figures import read_oldest_open
+from esb.features.alerts.figures import CertificateEnd, read_certificates
+from esb.features.alerts.trends import latest_message_time
+from esb.redaction import printable
+
+
+class Details(Struct, frozen=True):
+    """Figures that the status lacks: route, target, state and count of held deliveries, the certificates, and the time
+    of each route's oldest open message."""
+
+    held: Sequence[tuple[str, str, str, int]] = ()
+    certificates: Sequence[CertificateEnd] = ()
+    oldest: Mapping[str, float] = {}
+
+
+async def read_details(control: ControlBus) -> Details:
+    """The details of this process."""
+    held = await control.query(count_held_deliveries)
+    oldest = {name: item.at for name, item in (await control.query(read_oldest_open)).items()}
+    return Details(held, await read_certificates(control), oldest)
+
+
+def alarm_gauges(status: Status, details: Details) -> Iterator[Metric]:
+    """The gauges of one scrape."""
+    yield from _of_targets(status, details)
+    yield from _of_routes(status["routes"], details.oldest)
+    ends = (((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in details.certificates)
+    yield _gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
+    incidents = (((item["subject"], item["condition"]), 1) for item in status.get("alerts", ()))
+    yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
+
+
+def _of_targets(status: Status, details: Details) -> Iterator[Metric]:
+    targets = status["targets"]
+    down = (
+        ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
+        for item in targets
+    )
+    yield _gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
+    paused = (((item["name"],), is_paused_on_purpose(item)) for item in targets)
+    yield _gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
+    pairs = [(route["name"], target) for route in status["routes"] for target in route.get("to", ())]
+    names = {item["name"] for item in targets}
+    held = [((*pair, state), 0) for pair in pairs for state in ("dead", "parked") if pair[1] in names]
+    held += [((route, target, state), count) for route, target, state, count in details.held]
+    yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
+
+
+def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Metric]:
+    now = time()
+    ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
+    yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
+    last = (((item["name"],), at) for item in routes if (at := latest_message_time(item, now)) is not None)
+    yield _gauge("esb_last_message_timestamp_seconds", "When a route had its last message", ["route"], last)
+    overdue = (((item["name"],), bool(item.get("review_overdue"))) for item in routes)
+    yield _gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
+    keys = ("owner", "contact", "runbook")
+    contacts = (((item["name"], *(item.get(key, "") for key in keys)), 1) for item in routes)
+    yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
+
+
+def _gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:
+    return gauge(name, about, labels, [(tuple(map(printable, values)), number) for values, number in samples])

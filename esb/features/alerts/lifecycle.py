@@ -1,0 +1,132 @@
+"""Opens, changes and resolves incidents by findings, and decides which notifications are due. Pure functions."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.features.alerts.notification import list_owners
+from esb.features.alerts.records import AlertIncident, Event, Finding, FindingKey, Notice, Notified
+
+FIRST_RETRY_S, MAX_RETRY_S = 5.0, 300.0
+"""Seconds before a notification is sent again: at first, and at most."""
+GIVE_UP_S: Final = 7 * 86400.0
+"""Seconds after the end of an incident for which its notifications are still tried."""
+
+
+def date_findings(findings: Iterable[Finding], before: Mapping[FindingKey, Finding], now: float) -> list[Finding]:
+    """The findings with the time since which each holds without a break."""
+    return [replace(item, since=before[item.key].since if item.key in before else now) for item in findings]
+
+
+def update_incidents(
+    incidents: Iterable[AlertIncident],
+    findings: Iterable[Finding],
+    undecided: Collection[FindingKey],
+    config: Config,
+    now: float,
+) -> list[AlertIncident]:
+    """All incidents after one check, each with its due notifications. A finding whose key is `undecided` stays as it
+    is."""
+    of_subject: defaultdict[str, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        of_subject[finding.subject].append(finding)
+    updated, open_subjects = [], set()
+    for incident in incidents:
+        if incident.resolved is None:
+            open_subjects.add(incident.subject)
+            current = _current_findings(incident.findings, of_subject[incident.subject], undecided, config, now)
+            incident = _with_findings(incident, current, config, now) if current else _resolve(incident, now)
+        updated.append(_without_hopeless_notices(incident, config, now))
+    for subject, found in of_subject.items():
+        if subject not in open_subjects and (current := _current_findings((), found, (), config, now)):
+            name = hashlib.sha256(f"{config.bus.name} {subject} {now}".encode()).hexdigest()[:12]
+            opened = AlertIncident(id=name, opened=min(item.since for item in current), revised=0.0, worst=current[0])
+            updated.append(_with_findings(opened, current, config, now))
+    return updated
+
+
+def _current_findings(
+    before: Sequence[Finding], found: Sequence[Finding], undecided: Collection[FindingKey], config: Config, now: float
+) -> tuple[Finding, ...]:
+    """A finding counts when it has held for `for`, and until it has been over for `resolve_after`."""
+    known = {item.key: item for item in before if item.alert in config.alerts}
+    current = []
+    for item in found:
+        if (earlier := known.pop(item.key, None)) is not None:
+            current.append(replace(item, since=earlier.since))
+        elif now - item.since >= config.alerts[item.alert].spec.for_:
+            current.append(item)
+    for item in known.values():
+        clear_since = now if item.clear_since is None else item.clear_since
+        if item.key in undecided:
+            current.append(item)
+        elif now - clear_since < config.alerts[item.alert].spec.resolve_after:
+            current.append(replace(item, clear_since=clear_since))
+    return tuple(sorted(current, key=lambda item: (item.rank, item.alert)))
+
+
+def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], config: Config, now: float) -> AlertIncident:
+    rank = findings[0].rank
+    notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
+    unsent, waiting = list(incident.unsent), {notice.channel for notice in incident.unsent}
+    for channel, first_event, repeat in _list_recipients(findings, config, now):
+        event = _due_event(incident.notified.get(channel), first_event, rank, repeat, now)
+        if event is not None and channel not in waiting:  # a notification that waits gets the newest text
+            waiting.add(channel)
+            notified[channel] = Notified(now, rank)
+            unsent.append(Notice(channel, event, now))
+    worst = findings[0] if rank <= incident.worst.rank else incident.worst
+    return replace(incident, findings=findings, worst=worst, notified=notified, unsent=tuple(unsent))
+
+
+def _list_recipients(findings: Sequence[Finding], config: Config, now: float) -> Iterator[tuple[str, Event, float]]:
+    """Each channel with the event of its first notification and the time between reminders."""
+    for finding in findings:
+        if finding.clear_since is not None:
+            continue
+        spec, owners = config.alerts[finding.alert].spec, list_owners([finding], config)
+        events: dict[str, Event] = dict.fromkeys(spec.notify, "opened")
+        if spec.escalate is not None and now - finding.since >= spec.escalate.after:
+            events = {**dict.fromkeys(spec.escalate.notify, "escalated"), **events}
+        for name, event in events.items():
+            wanted = config.channels[name].owners
+            if not wanted or set(wanted) & set(owners):
+                yield name, event, spec.repeat
+
+
+def _due_event(notified: Notified | None, first_event: Event, rank: int, repeat: float, now: float) -> Event | None:
+    if notified is None:
+        return first_event
+    if rank < notified.rank:
+        return "worsened"
+    return "reminder" if repeat and now - notified.at >= repeat else None
+
+
+def _resolve(incident: AlertIncident, now: float) -> AlertIncident:
+    notices = [Notice(channel, "resolved", now) for channel in incident.notified]
+    return replace(incident, findings=(), resolved=now, unsent=(*incident.unsent, *notices))
+
+
+def _without_hopeless_notices(incident: AlertIncident, config: Config, now: float) -> AlertIncident:
+    """Notifications end with their channel, and a week after their incident."""
+    is_late = incident.resolved is not None and now - incident.resolved > GIVE_UP_S
+    dropped = {item.channel for item in incident.unsent if is_late or item.channel not in config.channels}
+    return replace(
+        incident,
+        unsent=tuple(item for item in incident.unsent if item.channel not in dropped),
+        notified={name: item for name, item in incident.notified.items() if name not in dropped},
+    )
+
+
+def after_attempt(incident: AlertIncident, notice: Notice, error: str, now: float) -> AlertIncident:
+    """The incident after one of its notifications was sent; `error` is "" when the channel has accepted it."""
+    delay = min(FIRST_RETRY_S * 2 ** min(notice.attempts, 10), MAX_RETRY_S)
+    again = replace(notice, attempts=notice.attempts + 1, due=now + delay, error=error)
+    unsent = (again if item == notice else item for item in incident.unsent if error or item != notice)
+    return replace(incident, unsent=tuple(unsent))

@@ -1,0 +1,163 @@
+"""Incidents as they are stored, and as the status shows them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, Literal, TypedDict, get_args
+
+import msgspec
+from msgspec import Struct
+
+from esb.admin.serializers import ProblemJson, format_time
+from esb.admin.store_access import Query
+from esb.features.alerts import alert_incidents
+
+Event = Literal["opened", "escalated", "worsened", "reminder", "resolved", "test"]
+Kind = Literal[
+    "down", "problem", "errors", "age", "silent", "lag", "disk", "few", "many", "dead", "parked", "quarantined",
+    "refused_logins", "certificate", "notice", "review",
+]  # fmt: skip
+"""The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" belong to
+`problems`."""
+WORST_FIRST: Final[tuple[Kind, ...]] = get_args(Kind)
+_FAILING: Final = frozenset(WORST_FIRST[: WORST_FIRST.index("few")])
+MAX_RESOLVED: Final = 100
+"""Resolved incidents that are kept."""
+
+FindingKey = tuple[str, str, Kind]
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """One condition of one alert that holds for a subject such as `target.erp`. Its texts are esb's own words, names
+    and numbers: they leave the machine. `clear_since` is set while it no longer holds and waits for `resolve_after`."""
+
+    alert: str
+    subject: str
+    kind: Kind
+    title: str
+    command: str
+    page: str = "/"
+    routes: tuple[str, ...] = ()
+    since: float = 0.0
+    clear_since: float | None = None
+
+    @property
+    def key(self) -> FindingKey:
+        return self.alert, self.subject, self.kind
+
+    @property
+    def rank(self) -> int:
+        """0 is the worst."""
+        return WORST_FIRST.index(self.kind)
+
+    @property
+    def severity(self) -> Literal["failing", "attention"]:
+        return "failing" if self.kind in _FAILING else "attention"
+
+
+class Notice(Struct, frozen=True):
+    """A notification that its channel has not accepted yet. `error` is from the last attempt."""
+
+    channel: str
+    event: Event
+    at: float
+    attempts: int = 0
+    due: float = 0.0
+    error: str = ""
+
+
+class Notified(Struct, frozen=True):
+    """The time of a channel's last notification of an incident, and the incident's rank at the last check."""
+
+    at: float
+    rank: int
+
+
+class AlertIncident(Struct, frozen=True, kw_only=True):
+    """The findings about one subject, from the first one until the last one is over. `findings` has the worst first.
+    `worst` is the worst that it ever had. The copy that was `revised` last counts."""
+
+    id: str
+    opened: float
+    revised: float
+    worst: Finding
+    findings: tuple[Finding, ...] = ()
+    resolved: float | None = None
+    notified: Mapping[str, Notified] = {}
+    unsent: tuple[Notice, ...] = ()
+
+    @property
+    def subject(self) -> str:
+        return self.worst.subject
+
+    @property
+    def leading(self) -> Finding:
+        """The finding that names the incident now."""
+        return self.findings[0] if self.findings else self.worst
+
+
+class IncidentJson(TypedDict):
+    name: str
+    subject: str
+    condition: Kind
+    severity: str
+    summary: str
+    also: list[str]
+    alerts: list[str]
+    since: str
+    resolved: str | None
+    command: str
+    page: str
+    notified: list[str]
+    unsent: list[str]
+
+
+async def read_incidents(query: Query) -> list[AlertIncident]:
+    """The incidents in a store, the newest first."""
+    found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_incidents))
+    return sorted(found, key=lambda item: (item.opened, item.id), reverse=True)
+
+
+def list_forgotten(incidents: Iterable[AlertIncident]) -> list[str]:
+    """The ids of resolved incidents that are no longer kept."""
+    over = [(item.resolved, item.id) for item in incidents if item.resolved is not None and not item.unsent]
+    return [name for _, name in sorted(over, reverse=True)[MAX_RESOLVED:]]
+
+
+def incident_json(incident: AlertIncident) -> IncidentJson:
+    """An incident in a response. It has no numbers, which would be added up over workers and nodes."""
+    leading = incident.leading
+    waiting = {notice.channel for notice in incident.unsent}
+    return {
+        "name": incident.id,
+        "subject": incident.subject,
+        "condition": leading.kind,
+        "severity": leading.severity,
+        "summary": leading.title,
+        "also": list_other_titles(incident),
+        "alerts": sorted({item.alert for item in incident.findings or (leading,)}),
+        "since": format_time(incident.opened),
+        "resolved": None if incident.resolved is None else format_time(incident.resolved),
+        "command": leading.command,
+        "page": leading.page,
+        "notified": sorted(set(incident.notified) - waiting),
+        "unsent": sorted(waiting),
+    }
+
+
+def list_other_titles(incident: AlertIncident) -> list[str]:
+    """The titles of the subject's other findings."""
+    return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
+
+
+def channel_problems(incidents: Iterable[AlertIncident]) -> list[ProblemJson]:
+    """A problem of the status for each channel that does not accept a notification."""
+    errors = {notice.channel: notice.error for item in incidents for notice in item.unsent if notice.error}
+    return [
+        {
+            "component": f"notify.{name}",
+            "state": "down",
+            "reason": f"a notification was not sent and is tried again: {error}; esb alerts test {name}",
+        }
+        for name, error in sorted(errors.items())
+    ]

@@ -1,0 +1,1 @@
+"""Limits, quotas and versions for the callers of a source."""

@@ -1,0 +1,66 @@
+"""The table `caller_day`: the calls of each caller by day (UTC), source, and version of the contract."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from esb.engine.store.encryption.statements import any_form, opened
+from esb.engine.store.outbox.transaction import Transaction
+
+RETAINED_DAYS: Final = 100
+MAX_ROWS_A_DAY: Final = 1000
+"""Rows of one source. Further callers are counted together."""
+OTHER_CALLERS: Final = "(others)"
+MAX_CALLER_CHARS: Final = 200
+
+_KEY = "day = :day AND source = :source"
+_ADD = f"""INSERT INTO caller_day VALUES (:day, :source, iif(
+    EXISTS (SELECT 1 FROM caller_day WHERE {_KEY} AND caller IN {any_form(":caller")} AND version = :version)
+    OR (SELECT count(*) FROM caller_day WHERE {_KEY}) < {MAX_ROWS_A_DAY}, :caller, '{OTHER_CALLERS}'
+), :version, :accepted, :refused, :last) ON CONFLICT DO UPDATE SET accepted = accepted + excluded.accepted,
+refused = refused + excluded.refused, last = max(last, excluded.last)"""
+_READ = f"""SELECT source, version, {opened("caller")}, sum(accepted), sum(refused), max(last) FROM caller_day
+WHERE day >= :since / 86400 AND last >= :since GROUP BY 1, 2, 3"""
+
+
+class Calls(Struct):
+    """The calls of one caller, and the time of the last one."""
+
+    accepted: int = 0
+    refused: int = 0
+    last: float = 0.0
+
+    def add(self, other: Calls) -> None:
+        self.accepted += other.accepted
+        self.refused += other.refused
+        self.last = max(self.last, other.last)
+
+
+def add_calls(transaction: Transaction, calls: Mapping[str, Mapping[tuple[str, str], Calls]]) -> None:
+    """Adds calls, given by source and then by caller and version, to the day of the last one."""
+    rows = [
+        {
+            "day": int(item.last // 86_400), "source": source, "caller": caller, "version": version,
+            "accepted": item.accepted, "refused": item.refused, "last": item.last,
+        }
+        for source, known in calls.items()
+        for (caller, version), item in known.items()
+    ]  # fmt: skip
+    transaction.db.executemany(_ADD, rows)
+
+
+def read_calls(db: sqlite3.Connection, since: int) -> dict[tuple[str, str, str], Calls]:
+    """The calls by source, version and caller, of the days on which the caller has called since then."""
+    return {tuple(row[:3]): Calls(*row[3:]) for row in db.execute(_READ, {"since": since})}
+
+
+def has_old_days(db: sqlite3.Connection, today: int) -> bool:
+    return db.execute("SELECT 1 FROM caller_day WHERE day < ?", (today - RETAINED_DAYS,)).fetchone() is not None
+
+
+def delete_old_days(transaction: Transaction, today: int) -> None:
+    transaction.db.execute("DELETE FROM caller_day WHERE day < ?", (today - RETAINED_DAYS,))

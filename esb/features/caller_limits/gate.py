@@ -1,0 +1,222 @@
+"""The `accept` of a source that has limits, versions or logins: it stands in front of the `Acceptor`, so that a message
+is counted once, by the worker that has received it. Other sources have no gate."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from datetime import UTC, date, datetime, time
+from email.utils import format_datetime
+from functools import lru_cache
+from itertools import groupby
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.config.model import SourceSpec
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.committer import refuse_rest
+from esb.engine.ingress.ingress_context import IngressContext
+from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
+from esb.features.caller_limits.caller_counts import CountCall
+from esb.features.caller_limits.caller_limits import CallerLimits, caller_key
+from esb.features.caller_limits.caller_slots import Grant
+from esb.plugin.interfaces import Accepted, Incoming, Version
+
+MAX_WAIT_S: Final = 2.0
+"""Time for which a batch waits for tokens. Then its source gets the results, so that it can acknowledge."""
+MIN_SLEEP_S, MAX_SLEEP_S = 0.01, 1.0
+"""A waiting source commits some messages together, and notices a stop."""
+MAX_RETRY_AFTER_S: Final = 30.0
+"""The longest pause that a batch is asked for: its source must see to its connection."""
+
+Results = Sequence[Accepted | Exception]
+
+
+@lru_cache(256)
+def ending_headers(*versions: Version | None) -> Mapping[str, str]:
+    """`Deprecation` (RFC 9745) and `Sunset` (RFC 8594) with the earliest days of these versions."""
+    headers = {}
+    if deprecated := [item.deprecated for item in versions if item and item.deprecated]:
+        headers["Deprecation"] = f"@{int(datetime.combine(min(deprecated), time.min, UTC).timestamp())}"
+    if sunsets := [item.sunset for item in versions if item and item.sunset]:
+        headers["Sunset"] = format_datetime(datetime.combine(min(sunsets), time(23, 59, 59), UTC), usegmt=True)
+    return headers
+
+
+def _end_of(day: date | None) -> float:
+    return math.inf if day is None else datetime.combine(day, time.min, UTC).timestamp() + 86_400
+
+
+class Gate:
+    """A sender that waits on a connection is refused when it is over its limit. A source that fetches its messages is
+    slowed down. Only messages that are stored for the first time count against the quota."""
+
+    def __init__(
+        self,
+        route: str,
+        spec: SourceSpec,
+        acceptor: Acceptor,
+        limits: CallerLimits | None,
+        count_call: CountCall,
+        context: IngressContext,
+    ) -> None:
+        self._route = route
+        self._spec = spec
+        self._acceptor = acceptor
+        self._limits = limits
+        self._count_call = count_call
+        self._context = context
+        self._version = spec.version
+        self._ends_at = _end_of(spec.sunset)
+        self._max_wait_s = math.inf if "waits" in spec.traits else MAX_WAIT_S
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Refuses all further messages, and ends the waits."""
+        self._is_closed = True
+        self._acceptor.close()
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        """Like `Acceptor`. Also raises OverLimit, and Invalid after the sunset."""
+        limits, caller = self._limits, ""
+        grant = accepted = None
+        try:
+            if self._context.clock.now() >= self._ends_at:
+                self._context.counters.refused(self._route, "M632")
+                raise Invalid(self._ended.message, code="M632", status=410)
+            if limits is not None and not message.urgent:
+                caller = caller_key(message)
+                grant = await limits.take(caller, 1)
+                if not grant.count and not (self._spec.component.answers or "peer" in message.about):
+                    grant = await self._wait(limits, caller, 1, self._context.clock.now() + self._max_wait_s)
+                if not grant.count:
+                    raise self._refuse(limits, caller, grant)
+            accepted = await self._acceptor(message)
+        except EsbError:
+            grant = await self._release_quota(caller, grant)
+            raise
+        else:
+            if accepted.duplicate:
+                grant = await self._release_quota(caller, grant)
+            return accepted
+        finally:
+            self._report(message, accepted, grant)
+
+    @property
+    def _ended(self) -> Problem:
+        return Problem("M632", f"this version ended on {self._spec.sunset}")
+
+    async def _release_quota(self, caller: str, grant: Grant | None) -> Grant | None:
+        if self._limits is None or grant is None or not grant.count or self._spec.quota is None:
+            return grant
+        await self._limits.give_back(caller, grant, 0, 1)
+        return replace(grant, quota=grant.quota + 1)
+
+    def _report(self, message: Incoming, accepted: Accepted | None, grant: Grant | None) -> None:
+        """Counts the call, and gives its source the headers for the sender."""
+        version = None if accepted is None else accepted.version
+        self._count_call(message.caller, "" if version is None else version.name, accepted is not None)
+        if message.on_headers is None:
+            return
+        if self._limits is not None and grant is not None:
+            message.on_headers(self._limits.headers(grant))
+        if version is not None or self._version is not None:
+            message.on_headers(ending_headers(self._version, version))
+
+    def _refuse(self, limits: CallerLimits, caller: str, grant: Grant) -> OverLimit:
+        error = limits.refusal(caller, grant)
+        self._context.counters.refused(self._route, error.code)
+        return error
+
+    async def _wait(self, limits: CallerLimits, caller: str, count: int, until: float) -> Grant:
+        """Waits until some of `count` messages may pass, but not beyond `until`. Raises Closing, and Busy."""
+        clock = self._context.clock
+        while not (grant := await limits.take(caller, count)).count:
+            seconds = max(MIN_SLEEP_S, limits.refusal(caller, grant).retry_after)
+            if clock.now() + seconds > until:
+                break
+            if self._is_closed or self._context.store.is_draining:
+                raise Closing("the source is stopping")
+            await clock.sleep(min(seconds, MAX_SLEEP_S))
+        return grant
+
+    # Batches
+
+    async def many(self, messages: Sequence[Incoming], /) -> Results:
+        """Like `Acceptor.many`, in as many commits as the limit needs. No message passes one that must wait."""
+        results: list[Accepted | Exception] = []
+        if self._context.clock.now() >= self._ends_at:
+            messages = [replace(item, problem=self._ended) for item in messages]
+        if self._limits is None or any(item.urgent for item in messages):
+            return self._report_all(messages, await self._acceptor.many(messages))
+        until = self._context.clock.now() + self._max_wait_s
+        for caller, run in groupby(messages, caller_key):
+            if error := await self._accept_run(self._limits, caller, list(run), until, results):
+                return refuse_rest([*results, error], len(messages)) if len(results) < len(messages) else results
+        return results
+
+    async def _accept_run(
+        self,
+        limits: CallerLimits,
+        caller: str,
+        messages: Sequence[Incoming],
+        until: float,
+        results: list[Accepted | Exception],
+    ) -> Exception | None:
+        """Adds the results of one caller's messages. Returns the error for all later messages, if they must wait."""
+        while messages:
+            try:
+                grant = await self._wait(limits, caller, len(messages), until)
+            except Refusal as error:
+                return error
+            if not grant.count:
+                refusal = self._refuse(limits, caller, grant)
+                refusal.retry_after = min(refusal.retry_after, MAX_RETRY_AFTER_S)
+                return refusal
+            part, messages = messages[: grant.count], messages[grant.count :]
+            found = await self._settle(limits, caller, grant, part, self._acceptor.many(part))
+            results += found
+            for item in found:
+                if isinstance(item, Exception) and not isinstance(item, MessageError):
+                    return item
+        return None
+
+    async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
+        """Like `Acceptor.many_after`. A batch that has all its tokens is planned while the one before is written."""
+        limits, callers = self._limits, set(map(caller_key, messages))
+        if limits is None and self._version is None:
+            return self._report_all(messages, await self._acceptor.many_after(messages, earlier))
+        if limits is not None and self._version is None and len(callers) == 1:
+            caller = callers.pop()
+            try:
+                grant = await limits.take(caller, len(messages))
+            except Refusal as error:
+                await earlier()
+                return [error] * len(messages)
+            if grant.count == len(messages):
+                return await self._settle(limits, caller, grant, messages, self._acceptor.many_after(messages, earlier))
+            await limits.give_back(caller, grant, grant.count, grant.count)
+        await earlier()
+        return await self.many(messages)
+
+    async def _settle(
+        self, limits: CallerLimits, caller: str, grant: Grant, messages: Sequence[Incoming], pending: Awaitable[Results]
+    ) -> Results:
+        """Gives back what was taken for messages that are not stored now. A source that offers its whole page again
+        would otherwise spend each grant on the same duplicates."""
+        try:
+            results = await pending
+        except Exception:
+            await limits.give_back(caller, grant, grant.count, grant.count)
+            raise
+        if unused := sum(isinstance(item, Exception) or item.duplicate for item in results):
+            rejected = sum(isinstance(item, MessageError) for item in results)
+            await limits.give_back(caller, grant, unused - rejected, unused)
+        return self._report_all(messages, results)
+
+    def _report_all(self, messages: Sequence[Incoming], results: Results) -> Results:
+        for message, result in zip(messages, results, strict=True):
+            if isinstance(result, Accepted | MessageError):
+                self._report(message, result if isinstance(result, Accepted) else None, None)
+        return results

@@ -1,0 +1,1 @@
+"""Canary trials: another configuration plans a share of the messages."""

@@ -1,0 +1,216 @@
+"""Starts, stops and resumes the canary trial that `[bus] canary` asks for. A trial continues after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.admin.changes.approvals import is_signed
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.store import message_queries
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.config.locations import read_companion_files
+from esb.config.model import Canary, Config
+from esb.config.tools.affected_routes import affected_routes
+from esb.engine.bus import Bus
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.planner import Planner
+from esb.engine.store.outbox.engine_queries import definition
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import ConfigError, EsbError, Problem, StoreError
+from esb.expressions.key_template import KeyTemplate
+from esb.features.canary import queries as canary
+from esb.features.canary.canary_candidate import load_candidate
+from esb.features.canary.canary_evidence import TrialConfigs, TrialRecord, unpack
+from esb.features.canary.canary_sync import UNDONE, CanarySync
+from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.policy.verdict import require_no_new_breach
+from esb.plugin.registry import Registry
+
+log = logging.getLogger("esb.canary")
+
+STARTED_BY_CONFIG = OperatorAction(what="canary start", actor="bus", why="named in the configuration")
+
+
+class TrialChanged(EsbError):
+    """The file to try has changed since all workers agreed on it."""
+
+    code = "S590"
+
+
+async def start_configured(bus: Bus) -> None:
+    """Continues the trial of the last run, or starts the one that the configuration names. When that fails, the bus
+    runs without a trial, and status has the reason."""
+    try:
+        record = None if bus.config.bus.canary is None else await _read_record(bus)
+        install(bus, await prepare(bus, bus.config, bus.registry, bus.services, bus.planners.all(), record=record))
+    except ConfigError as error:
+        bus.services.health("canary", "down", f"not tried: {error.problems[0]}")
+
+
+async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bool = False) -> CanaryTrial:
+    """Starts a new trial of the file's present content, also after one that was undone. `config_hash` is the hash that
+    the workers agreed on. With `dry`, only checks whether a trial could start. Raises ConfigError and TrialChanged."""
+    async with bus.change_lock:
+        trial = await prepare(bus, bus.config, bus.registry, bus.services, bus.planners.all(), act)
+        if trial is None:
+            raise ConfigError(
+                Problem(
+                    "E292",
+                    "the configuration names no other configuration to try",
+                    "write [bus] canary = { config = ... }",
+                )
+            )
+        if config_hash and config_hash != trial.config.hash:
+            raise TrialChanged(f"{trial.spec.candidate} has changed in the meantime: esb canary start")
+        if not dry:
+            install(bus, trial)
+            bus.cluster.membership.announce(UNDONE, trial.config.hash, act.why, act.actor, on=False)
+        return trial
+
+
+async def discard(bus: Bus, config_hash: str, act: OperatorAction) -> None:
+    """Deletes the trial of a configuration that an operator has rolled back. It does not start again by itself."""
+
+    def write(transaction: Transaction) -> None:
+        log_action(transaction, replace(act, what="canary undo"), f"canary {config_hash}")
+        canary.delete_trial(transaction)
+
+    await bus.store.write(write)
+
+
+async def stay_undone(bus: Bus, config: Config) -> None:
+    """Changed rows give the candidate of an undone trial another hash. This keeps a start from trying it again."""
+    trial = bus.canary.trial
+    if trial is None or trial.state != "undone" or (act := await _undone(bus, trial.config.hash)) is None:
+        return
+    with suppress(ConfigError):  # a start cannot try it either
+        tried = await load_candidate(bus, config, trial.spec, bus.registry, "")
+        if tried.file_texts == trial.config.file_texts:
+            await bus.store.write(lambda transaction: log_action(transaction, act, f"canary {tried.hash}"))
+
+
+def install(bus: Bus, trial: CanaryTrial | None) -> None:
+    """Replaces the trial of the bus, and starts it."""
+    if bus.canary.trial is not None:
+        bus.canary.trial.end()
+    bus.services.healths.pop("canary", None)
+    bus.canary.trial = trial
+    if trial is None:
+        return
+    trial.on_end = partial(bus.outbound.wake, ())  # ends the groups of steps that only the canary has
+    CanarySync(trial, bus.cluster.membership, bus.tasks).open()
+    if trial.state == "tried":
+        bus.tasks.start(trial.run(), name="canary trial")
+
+
+async def prepare(
+    bus: Bus, config: Config, registry: Registry, services: BusServices, planners: Mapping[str, Planner],
+    act: OperatorAction = STARTED_BY_CONFIG, *, record: TrialRecord | None = None,
+) -> CanaryTrial | None:  # fmt: skip
+    """Builds the trial that a configuration asks for, None when it asks for none. `record` is the state of an earlier
+    run to continue from. A trial that was undone stays undone unless an operator starts it (`act`). Raises ConfigError
+    with all problems."""
+    spec = config.bus.canary
+    if spec is None:
+        return None
+    tried = await load_candidate(bus, config, spec, registry, "" if record is None else record.tried)
+    if record is None:
+        await asyncio.to_thread(require_no_new_breach, tried, config)
+    beside = services.for_config(tried, registry)
+    built = await bus.planners.build(tried, beside)
+    await bus.planners.store_config(tried)
+    bus.planners.add_older(tried, built)
+    others = await asyncio.to_thread(lambda: read_companion_files(config) != read_companion_files(tried))
+    configs = TrialConfigs(
+        Replanner(config, planners, services.codec, bus.watchdog),
+        Replanner(tried, built, beside.codec, bus.watchdog),
+        affected_routes(config, tried, files_changed=others),
+    )
+    trial = CanaryTrial(spec, configs, _sticky(spec, services), bus.store, bus.clock, bus.watchdog)
+    trial.is_signed = await is_signed(bus, trial.requested_plan, config.bus.approve)
+    if record is None:
+        trial.row, trial.started_by = await bus.store.query(canary.last_row), act
+    else:
+        trial.restore(record)
+    undone = await _undone(bus, tried.hash) if act is STARTED_BY_CONFIG and trial.state == "tried" else None
+    if undone is not None:
+        trial.mark_undone(undone)
+    return trial
+
+
+def _sticky(spec: Canary, services: BusServices) -> KeyTemplate | None:
+    if spec.sticky_by is None:
+        return None
+    return KeyTemplate(services.environment.compile_template(spec.sticky_by), services.format)
+
+
+async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
+    """The action that ended the trial of a configuration, here or at another node. None when there is none, or when the
+    trial was started again."""
+    notice = bus.cluster.membership.member_list.active_notice(UNDONE, config_hash)
+    if notice is not None:
+        return OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
+    ended, begun = [
+        await bus.store.query(message_queries.last_action, what, f"canary {config_hash}")
+        for what in ("canary undo", "canary start")
+    ]
+    if ended is None or (begun is not None and begun.at > ended.at):
+        return None
+    return OperatorAction(what="canary undo", actor=ended.actor, why=ended.why)
+
+
+async def _read_record(bus: Bus) -> TrialRecord | None:
+    """The state of the trial at the last stop. A new worker, or one that was away, joins the trial of the other
+    workers; so does a bus with a changed number of workers."""
+    data = await bus.store.query(canary.read_trial)
+    own = None if data is None else _decode_record(data, bus.config.hash)
+    folder = bus.cluster.workers.folder
+    found = await asyncio.to_thread(_find_newest_elsewhere, folder, bus.config)
+    if found is None or (own is not None and (own.tried == found[0].tried or own.since >= found[0].since)):
+        return own
+    record, body = found
+    await bus.store.save_definition(record.tried, "table", body)
+    return TrialRecord(
+        running=record.running, tried=record.tried, since=record.since, left=record.left, state=record.state,
+        why=record.why, alarm=record.alarm, row=await bus.store.query(canary.last_row),
+    )  # fmt: skip
+
+
+def _find_newest_elsewhere(folder: Path, config: Config) -> tuple[TrialRecord, bytes] | None:
+    """The newest trial in the stores of other workers, with the configuration that is tried."""
+    found: list[tuple[TrialRecord, bytes]] = []
+    for store in find_stores(folder).values():
+        if store.resolve() == config.data_folder.resolve():
+            continue
+        try:
+            with open_reader(store) as reader:
+                data = reader.query(canary.read_trial)
+                record = None if data is None else _decode_record(data, config.hash)
+                body = None if record is None else reader.query(definition, record.tried)
+        except StoreError as error:
+            log.warning("the trial results of %s cannot be read: %s", store, error)
+            continue
+        if record is not None and body is not None:
+            found.append((record, body))
+    return max(found, key=lambda pair: pair[0].since, default=None)
+
+
+def _decode_record(data: bytes, running: str) -> TrialRecord | None:
+    """The record of a trial, None when it belongs to another running configuration or was written by an incompatible
+    version."""
+    try:
+        record = unpack(data)
+    except msgspec.DecodeError as error:
+        log.warning("the trial of a configuration starts again: %s", error)
+        return None
+    return record if record.running == running else None

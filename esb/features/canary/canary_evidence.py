@@ -1,0 +1,138 @@
+"""The results of a canary trial, of this process and of the others in the group. They survive a restart."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Final, Literal
+
+import msgspec
+from msgspec import Struct, field
+
+from esb.admin.dry_run.impact import ComparedMessage, DifferenceKind, Impact, ImpactComparison
+from esb.admin.dry_run.replan import Replanner
+from esb.config.policies.canary_limits import MIN_MESSAGES, DeliveryCounts, Evidence, merge_evidence
+from esb.engine.store.records import OpenMessage
+
+MAX_COMPARISONS: Final = 1000
+"""Newest comparisons that count. Older good results must not hide new errors."""
+MICROSECONDS: Final = 1e6
+
+State = Literal["tried", "undone", "over"]
+
+
+class TrialConfigs(Struct, frozen=True):
+    """The running and the tried configuration, and the routes that they plan differently."""
+
+    running: Replanner
+    tried: Replanner
+    routes: frozenset[str]
+
+
+class TrialRecord(Struct, frozen=True, kw_only=True):
+    """The stored state of a trial: the hashes of both configurations, the seconds left, the last message before the
+    trial, and the newest comparisons with their times in microseconds."""
+
+    running: str
+    tried: str
+    since: float
+    left: float
+    row: int
+    state: State = "tried"
+    why: str = ""
+    alarm: str = ""
+    missed: int = 0
+    impact: Impact = field(default_factory=Impact)
+    timings: Sequence[tuple[DifferenceKind | None, int, int]] = field(default=(), name="looks")
+    others: Mapping[str, Evidence] = field(default_factory=dict, name="heard")
+
+
+pack = msgspec.msgpack.Encoder().encode
+unpack = msgspec.msgpack.Decoder(TrialRecord).decode
+
+
+class CanaryEvidence:
+    """Collects the comparisons. `delivery_counts` are the outcomes of messages that this process has sent, by
+    configuration; `others` has the evidence of other members by their ids."""
+
+    def __init__(self, configs: TrialConfigs) -> None:
+        self.missed = 0
+        self.delivery_counts: Mapping[str, DeliveryCounts] = {}
+        self.others: dict[str, Evidence] = {}
+        self._running, self._tried = configs.running.config.hash, configs.tried.config.hash
+        self._comparison = ImpactComparison(configs.running, configs.tried)
+        self._comparisons: deque[ComparedMessage] = deque(maxlen=MAX_COMPARISONS)
+
+    @property
+    def impact(self) -> Impact:
+        """All differences that were found here."""
+        return self._comparison.impact
+
+    def compare(self, row: OpenMessage, sent_by: str) -> ComparedMessage | None:
+        """Plans a message with both configurations. Returns None when it cannot be compared. Raises Unanswered when
+        replies are missing."""
+        return self._comparison.compare(row, sent_by)
+
+    def add(self, comparison: ComparedMessage | None) -> None:
+        """Counts a comparison, or with None a message that could not be compared."""
+        if comparison is None:
+            self.missed += 1
+        else:
+            self._comparisons.append(comparison)
+
+    @property
+    def compared(self) -> int:
+        """The number of comparisons here that count."""
+        return len(self._comparisons)
+
+    @property
+    def own(self) -> Evidence:
+        """The evidence of this process."""
+        return Evidence(
+            compared=self.compared,
+            fails=sum(comparison.kind == "fails" for comparison in self._comparisons),
+            differ=sum(comparison.kind is not None for comparison in self._comparisons),
+            took=[comparison.planning_s for comparison in self._comparisons],
+            own=self.delivery_counts.get(self._tried, DeliveryCounts()),
+            others=self.delivery_counts.get(self._running, DeliveryCounts()),
+        )
+
+    @property
+    def summary(self) -> Evidence:
+        """The evidence of this process for the other members, with as many times as a decision needs."""
+        own = self.own
+        return msgspec.structs.replace(own, took=own.took[-MIN_MESSAGES:])
+
+    @property
+    def total(self) -> Evidence:
+        """The evidence of all members."""
+        return merge_evidence([self.own, *self.others.values()]) if self.others else self.own
+
+    @property
+    def counts(self) -> Mapping[str, int]:
+        """The numbers of this process since the trial began."""
+        counts = self.impact.counts
+        fails = counts.get("fails", 0)
+        return {
+            "same": self.impact.same, "fails": fails, "differ": sum(counts.values()) - fails, "missed": self.missed
+        }  # fmt: skip
+
+    def restore(self, record: TrialRecord) -> None:
+        """Continues from a stored state."""
+        self.missed, self.others = record.missed, dict(record.others)
+        self._comparison.resume(record.impact)
+        self._comparisons.extend(
+            ComparedMessage(kind, (old / MICROSECONDS, new / MICROSECONDS)) for kind, old, new in record.timings
+        )
+
+    @property
+    def timings(self) -> Sequence[tuple[DifferenceKind | None, int, int]]:
+        """The newest comparisons, as a record stores them."""
+        return [
+            (
+                comparison.kind,
+                round(comparison.planning_s[0] * MICROSECONDS),
+                round(comparison.planning_s[1] * MICROSECONDS),
+            )
+            for comparison in self._comparisons
+        ]

@@ -1,0 +1,321 @@
+"""A canary trial: another configuration plans a share of the messages, and both configurations are compared on every
+message."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.dry_run.impact import ComparedMessage, RepliesMissing
+from esb.admin.store.config_history import Plan, actual_plan, requested_plan
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.clock import Clock
+from esb.config.model import Canary, Config
+from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import OpenMessage
+from esb.engine.store.store import Store
+from esb.errors import EsbError, describe
+from esb.expressions.key_template import KeyTemplate
+from esb.features.canary import queries as canary
+from esb.features.canary.canary_evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack
+from esb.message.message import Message
+from esb.plugin.watchdog import Watchdog
+
+log = logging.getLogger("esb.canary")
+
+MAX_QUEUED: Final = 100
+"""Messages that wait for their comparison. Further ones are only counted. The evidence is saved after as many
+comparisons."""
+MAX_BODY_BYTES: Final = 262_144
+"""Larger bodies are not compared."""
+REST_FACTOR: Final = 4.0
+"""The pause after a comparison, as a multiple of its duration: live messages come first."""
+
+_is_comparing: ContextVar[bool] = ContextVar("planned aside", default=False)
+
+
+def is_live_record(record: logging.LogRecord) -> bool:
+    """Whether a log record comes from live processing. A comparison logs nothing."""
+    return not _is_comparing.get()
+
+
+async def _share_with_nobody(seen: Evidence) -> None:
+    """The `share` of a process without other members."""
+
+
+class TrialGroup(Struct, frozen=True):
+    """The connection to the other members: `share` sends them the evidence, `undo` ends their trials, `promote` makes
+    them run the tried configuration."""
+
+    share: Callable[[Evidence], Awaitable[None]] = _share_with_nobody
+    undo: Callable[[OperatorAction], None] = lambda act: None
+    promote: Callable[[OperatorAction], None] = lambda act: None
+
+
+class CanaryTrial:
+    """One trial. `row` is the last message before it. Until it `is_signed` (`[bus] approve`) it only compares.
+    `promoted_by` is set when another member has promoted the configuration, and `on_end` is called when the trial
+    ends."""
+
+    def __init__(
+        self, spec: Canary, configs: TrialConfigs, sticky: KeyTemplate | None, store: Store, clock: Clock,
+        watchdog: Watchdog,
+    ) -> None:  # fmt: skip
+        self.spec = spec
+        self.routes = configs.routes
+        self.began = clock.now()
+        self.until = self.began + spec.duration
+        self.state: State = "tried"
+        self.why = ""
+        self.alarm = ""
+        self.row = 0
+        self.is_signed = True
+        self.started_by: OperatorAction | None = None
+        self.promoted_by: OperatorAction | None = None
+        self.group = TrialGroup()
+        self.on_end: Callable[[], None] = lambda: None
+        self.evidence = CanaryEvidence(configs)
+        self._configs = configs
+        self._sticky = sticky
+        self._store = store
+        self._clock = clock
+        self._watchdog = watchdog
+        self._limits: Sequence[CanaryLimit] = [parse_limit(text) for text in spec.undo_if]
+        self._queue: deque[tuple[OpenMessage | str, str]] = deque()
+        self._queued = asyncio.Event()
+        self._unsaved = 0
+        self.idle = True
+
+    def restore(self, record: TrialRecord) -> None:
+        """Continues from a stored state. The time while the bus was down does not count."""
+        self.began, self.until, self.row = record.since, self._clock.now() + record.left, record.row
+        self.state, self.why, self.alarm = record.state, record.why, record.alarm
+        self.evidence.restore(record)
+
+    @property
+    def record(self) -> TrialRecord:
+        """The state to store."""
+        return TrialRecord(
+            running=self.plan.before,
+            tried=self.plan.after,
+            since=self.began,
+            left=max(self.until - self._clock.now(), 0.0),
+            row=self.row,
+            state=self.state,
+            why=self.why,
+            alarm=self.alarm,
+            missed=self.evidence.missed,
+            impact=self.evidence.impact,
+            timings=self.evidence.timings,
+            others=self.evidence.others,
+        )
+
+    @property
+    def config(self) -> Config:
+        """The configuration that is tried."""
+        return self._configs.tried.config
+
+    @property
+    def plan(self) -> Plan:
+        """The change that a promotion makes."""
+        return actual_plan(self._configs.running.config, self.config)
+
+    @property
+    def requested_plan(self) -> Plan:
+        """The same change as operators sign it."""
+        return requested_plan(self._configs.running.config, self.config)
+
+    @property
+    def is_proven(self) -> bool:
+        """Whether the trial has run for its full time, with enough messages, and was not undone."""
+        over = self._clock.now() >= self.until
+        return self.state == "tried" and over and has_enough_evidence(self.evidence.total, self.spec.share)
+
+    def choose(self, planner: Planner, message: Message, size: int, *, compared: bool) -> Planner:
+        """The planner that really routes this message. The message is compared later, unless it was `compared` by
+        another worker."""
+        tried = self._configs.tried.planners.get(message.route)
+        if self.state != "tried" or tried is None or message.route not in self.routes:
+            return planner
+        # A body that was not read is one that the running configuration ignores.
+        sends = self.is_signed and (len(message.raw) == size or tried.route.ignores_body)
+        chosen = tried if sends and self._position(planner, message) < self.spec.share else planner
+        if not compared and (len(message.raw) != size or size > MAX_BODY_BYTES):
+            self.evidence.missed += 1
+        elif not compared:
+            self._enqueue(_as_stored(message, size), chosen.route.config_hash)
+        return chosen
+
+    def on_answered(self, route: str, uid: str) -> None:
+        """A stored message has all its replies, or was aggregated of others: now it can be compared with the recorded
+        replies."""
+        if self.state == "tried" and route in self.routes:
+            self._enqueue(uid, "")
+
+    def planner(self, route: str) -> Planner | None:
+        """The planner of the tried configuration, None when the trial has ended."""
+        return self._configs.tried.planners.get(route) if self.state == "tried" else None
+
+    def _enqueue(self, message: OpenMessage | str, sent_by: str) -> None:
+        """Queues a message for comparison, or counts it when the queue is full."""
+        if len(self._queue) >= MAX_QUEUED:
+            self.evidence.missed += 1
+            return
+        self._queue.append((message, sent_by))
+        self.idle = False
+        self._queued.set()
+
+    def _position(self, planner: Planner, message: Message) -> float:
+        """A number from 0 to 1 that decides which configuration plans the message. It is the same in all processes for
+        messages that belong together, and 1 for a message without the value of `sticky`."""
+        if self._sticky is None:
+            return _hash_position(message.uid)
+        try:
+            asks = "body" in self._sticky.text and len(message.raw) <= MAX_BODY_BYTES
+            scope = self._watchdog.guard(
+                f"route {message.route}", planner.key_scope if asks else planner.scope, message
+            )
+            return _hash_position(self._sticky.fill(scope).text)
+        except (PlanEnded, *PLUGIN_ERRORS):
+            return 1.0
+
+    async def run(self) -> None:
+        """Compares queued messages one at a time until the trial ends."""
+        if self.started_by is not None:
+            await self.record_action(self.started_by)
+        while self.state == "tried":
+            await self._queued.wait()
+            self._queued.clear()
+            while self._queue and self.state == "tried":
+                message, sent_by = self._queue.popleft()
+                row = await self._read_message(message) if isinstance(message, str) else message
+                if row is not None:
+                    await self._compare(row, sent_by)
+                if not self._queue or self._unsaved >= MAX_QUEUED:
+                    await self._save()
+            self.idle = True
+
+    async def _read_message(self, uid: str) -> OpenMessage | None:
+        """The stored message. None when it was compared at its arrival, or is too large."""
+        row = await self._store.read(engine_queries.message_with_answers, uid, self._store.bodies.file)
+        return (
+            row if row is not None and row.size <= MAX_BODY_BYTES and (row.answers or row.made == "gathered") else None
+        )
+
+    async def _compare(self, row: OpenMessage, sent_by: str) -> None:
+        try:
+            comparison = await asyncio.to_thread(self._plan_both, row, sent_by)
+        except RepliesMissing:
+            return  # it comes again
+        except Exception as error:
+            log.warning("a message could not be compared: %s", describe(error))
+            comparison = None
+        self.evidence.add(comparison)
+        self._unsaved += 1
+        if comparison is None:
+            return
+        if self.evidence.compared == 1:
+            await self.group.share(self.evidence.summary)  # from now on its messages count as evidence
+        await self._check_limits()
+        await asyncio.sleep(min(sum(comparison.planning_s) * REST_FACTOR, 1.0))
+
+    def _plan_both(self, row: OpenMessage, sent_by: str) -> ComparedMessage | None:
+        _is_comparing.set(True)
+        return self.evidence.compare(row, sent_by)
+
+    async def update(self) -> None:
+        """Reads the outcomes of the messages that were sent, shares them with the group, and checks the limits."""
+        if self.state == "tried":
+            self.evidence.delivery_counts = await self._store.query(canary.read_outcomes, self.row, self.routes)
+            await self.group.share(self.evidence.summary)
+            await self._check_limits()
+            await self._save()
+
+    async def add_evidence(self, node: str, seen: Evidence) -> None:
+        """Adds the evidence of another member."""
+        self.evidence.others[node] = seen
+        await self._check_limits()
+
+    async def _check_limits(self) -> None:
+        if self.state != "tried":
+            return
+        why = exceeded_limit(self._limits, self.evidence.total)
+        if why:
+            log.error("the trial of configuration %s was ended: %s; esb canary status", self.config.hash[:12], why)
+            await self.undo(OperatorAction(what="canary undo", actor="bus", why=why))
+
+    async def undo(self, act: OperatorAction) -> None:
+        """Ends the trial in the whole group. The running configuration plans all new messages; messages that the tried
+        one has planned keep their plan. The trial does not start again by itself."""
+        self.group.undo(act)
+        await self.undo_here(act)
+
+    async def undo_here(self, act: OperatorAction) -> None:
+        """Ends the trial in this process only."""
+        self.mark_undone(act)
+        await self.record_action(act)
+
+    def mark_undone(self, act: OperatorAction) -> None:
+        """When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs."""
+        alarm = f"the trial of {self.spec.candidate} was undone: {act.why}; esb canary status"
+        self.alarm = alarm if act.actor == "bus" else ""
+        self._end("undone", act.why)
+
+    def end(self) -> None:
+        """Another configuration runs, or another trial begins."""
+        if self.state == "tried":
+            self._end("over", "")
+
+    def _end(self, state: State, why: str) -> None:
+        self.state, self.why, self.idle = state, why, True
+        self.on_end()
+        self._queue.clear()
+        self._queued.set()
+
+    async def record_action(self, act: OperatorAction) -> None:
+        """Writes an action and the state of the trial to the store. An error is logged."""
+
+        def write(transaction: Transaction) -> None:
+            log_action(transaction, act, f"canary {self.config.hash}")
+            canary.save_trial(transaction, data)
+
+        data = pack(self.record)
+        try:
+            await self._store.write(write)
+        except EsbError as error:
+            log.warning("%s could not be written to the journal: %s", act.what, describe(error))
+
+    async def _save(self) -> None:
+        """Stores the evidence. After an error the next call stores it."""
+        self._unsaved = 0
+        if self.state != "tried":
+            return
+        try:
+            await self._store.write(partial(canary.save_trial, data=pack(self.record)))
+        except EsbError as error:
+            log.warning("trial results could not be saved yet: %s", describe(error))
+
+
+def _hash_position(text: str) -> float:
+    return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8], "big") / 2**64
+
+
+def _as_stored(message: Message, size: int) -> OpenMessage:
+    """A message that is being accepted, in the form in which the store returns one."""
+    return OpenMessage(
+        row=0, uid=message.uid, made="source", route=message.route, caller=message.caller,
+        accepted_at=message.accepted_at, stage="", headers=message.headers, source=message.source, config_hash="",
+        body=message.raw, body_file=None, media=message.media_type, size=size,
+    )  # fmt: skip

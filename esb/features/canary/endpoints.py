@@ -1,0 +1,133 @@
+"""Endpoints for the canary: its status, and the commands that start, undo and promote it."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from msgspec import to_builtins
+
+from esb.admin.changes import applying as config_versions
+from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import parse_action
+from esb.admin.request_types import Action, PromoteRequest, SwitchRequest, Withholding
+from esb.admin.serializers import WithNext, format_time
+from esb.engine.bus import Bus
+from esb.features.canary import canary_control
+from esb.features.canary import queries as canary
+from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary.queries import TargetMessages
+
+
+class NoCanaryStatus(WithNext):
+    state: Literal["none"]
+
+
+class SentMessages(TypedDict):
+    route: str
+    target: str
+    messages: int
+    again: str
+
+
+class CanaryStatus(WithNext):
+    state: str
+    why: str
+    file: str
+    table: str
+    tables: list[str]
+    plan: str
+    signed: bool
+    share: str
+    since: str
+    until: str
+    proven: bool
+    missed: int
+    impact: ImpactJson
+    sent: list[SentMessages]
+
+
+class CanaryState(WithNext):
+    state: str
+    table: str
+    disk: str
+
+
+async def canary_status(control: ControlBus, request: Withholding) -> CanaryStatus | NoCanaryStatus:
+    """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
+    configuration."""
+    bus = control.require_bus()
+    trial = bus.canary.trial
+    if trial is None:
+        return {"state": "none", "next": "esb plan"}
+    sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
+    impact = trial.evidence.impact
+    compared = impact.same + sum(impact.counts.values())
+    shown: ImpactJson = to_builtins(impact)
+    shown["looked"], shown["counts"] = compared, dict(impact.counts)
+    return {
+        "state": trial.state,
+        "why": trial.why,
+        "file": trial.spec.candidate,
+        "table": trial.config.hash,
+        "tables": [trial.config.hash],
+        "plan": trial.requested_plan.hash,
+        "signed": trial.is_signed,
+        "share": str(trial.spec.share),
+        "since": format_time(trial.began),
+        "until": format_time(trial.until),
+        "proven": trial.is_proven,
+        "missed": trial.evidence.missed,
+        "impact": hide_in_impact(shown) if request.get("withhold") else shown,
+        "sent": [_sent_row(item, trial) for item in sent],
+        "next": _next_command(bus, trial, sent),
+    }
+
+
+def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
+    """The number of messages that went to a target, and the command that sends them again as the running configuration
+    plans them."""
+    again = f"esb messages replay --route {item.route} --target {item.target} --config-hash {trial.config.hash[:12]}"
+    return {"route": item.route, "target": item.target, "messages": item.messages, "again": again}
+
+
+def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> str:
+    if trial.state == "tried" and not trial.is_signed:
+        return f"esb approve {trial.requested_plan.hash[:12]}"
+    if trial.state == "tried":
+        return "esb canary promote" if trial.is_proven else "esb canary status"
+    if sent:
+        return f"{_sent_row(sent[0], trial)['again']} --diff"
+    return (
+        f"esb messages --config-hash {trial.config.hash[:12]}"
+        if bus.cluster.membership.is_clustered
+        else "esb canary start"
+    )
+
+
+async def start_canary(control: ControlBus, request: SwitchRequest) -> CanaryState:
+    """Starts the trial with the current content of the file."""
+    action, file = parse_action(request, "canary start"), request.get("table", "")
+    trial = await canary_control.start(control.require_bus(), action, file, dry=bool(request.get("dry")))
+    return _state_response(trial.state, trial.config.hash)
+
+
+async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
+    """Ends the trial, at every node of the group."""
+    trial = config_versions.running_trial(control.require_bus())
+    await trial.undo(parse_action(request, "canary undo"))
+    return _state_response(trial.state, trial.config.hash)
+
+
+async def promote_canary(control: ControlBus, request: PromoteRequest) -> CanaryState:
+    """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
+    bus, dry = control.require_bus(), bool(request.get("dry"))
+    if request.get("proven"):
+        plan = await config_versions.promote_proven(bus, dry=dry)
+    else:
+        plan = await config_versions.promote(bus, parse_action(request, "promote"), dry=dry)
+    return {**_state_response("promoted", plan.after), "disk": bus.files_notice.text, "next": "esb history"}
+
+
+def _state_response(state: str, config_hash: str) -> CanaryState:
+    return {"state": state, "table": config_hash, "disk": "", "next": "esb canary status"}

@@ -1,0 +1,66 @@
+"""The outcomes of the messages that a configuration planned: the figures by which a canary is judged."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.policies.canary_limits import DeliveryCounts
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+MAX_MESSAGES: Final = 10_000
+"""The newest messages that are counted for a judgement."""
+
+_OUTCOMES = """SELECT m.table_hash, count(*), sum(m.state IN ('quarantined', 'dead')
+OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'dead')),
+sum(m.state = 'unmatched' OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'parked'))
+FROM message m WHERE m.id > max(?, (SELECT coalesce(max(id), 0) FROM message) - ?)
+AND m.route IN (SELECT value FROM json_each(?)) GROUP BY m.table_hash"""
+_SENT = """SELECT m.route, d.target, count(DISTINCT m.id) FROM message m JOIN delivery d ON d.message = m.id
+WHERE m.id > ? AND m.table_hash = ? GROUP BY m.route, d.target ORDER BY m.route, d.target"""
+_TRIAL = ("table", "trial")
+
+
+class TargetMessages(Struct, frozen=True):
+    """How many messages of a route went to a target."""
+
+    route: str
+    target: str
+    messages: int
+
+
+def save_trial(transaction: Transaction, data: bytes) -> None:
+    """Saves the state of the trial, in place of the one before."""
+    cursor_table.save(transaction.db, *_TRIAL, data)
+
+
+def delete_trial(transaction: Transaction) -> None:
+    """Deletes the state: no trial goes on at the next start."""
+    cursor_table.delete(transaction.db, *_TRIAL)
+
+
+def read_trial(db: sqlite3.Connection) -> bytes | None:
+    """The state of the last trial; None where there is none."""
+    return cursor_table.read(db, *_TRIAL)
+
+
+def last_row(db: sqlite3.Connection) -> int:
+    """The row of the newest message; 0 where there is none."""
+    (found,) = db.execute("SELECT coalesce(max(id), 0) FROM message").fetchone()
+    return int(found)
+
+
+def read_outcomes(db: sqlite3.Connection, after: int, routes: Iterable[str]) -> Mapping[str, DeliveryCounts]:
+    """The outcomes of the newest messages of these routes after a row, by the hash of their configuration."""
+    parameters = (after, MAX_MESSAGES, msgspec.json.encode(sorted(routes)).decode())
+    return {name: DeliveryCounts(*counts) for name, *counts in db.execute(_OUTCOMES, parameters)}
+
+
+def count_sent(db: sqlite3.Connection, after: int, config_hash: str) -> list[TargetMessages]:
+    """Where the messages after a row go that this configuration planned."""
+    return [TargetMessages(*row) for row in db.execute(_SENT, (after, config_hash))]

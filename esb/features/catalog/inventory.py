@@ -1,0 +1,157 @@
+"""The registry of one or several configurations: routes, systems, data classes, service levels, days, and tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+
+from esb.config.contracts.contract import Contract
+from esb.config.contracts.versions import VersionedContract
+from esb.config.lint.review_days import review_day
+from esb.config.model import ComponentSpec, Config, RouteSpec
+from esb.config.policies.alerts import AlertSpec
+from esb.config.sections.class_retention import find_classes
+from esb.config.tools.graph import build_graph, list_targets
+from esb.features.policy.policy_file import RuleWaiver, has_policy, read_policy
+from esb.message.masking import mask
+from esb.redaction import mask_login
+
+_ROUTE_LEVELS: Final = {"silent": "no message came for {}", "lag": "{} messages wait at the broker"}
+_TARGET_LEVELS: Final = {"age": "a delivery waits for {}", "errors": "more than {} of the attempts fail"}
+
+
+class RouteEntry(Struct, frozen=True, kw_only=True):
+    """One route. `classes` are those of its contracts, and of the routes that send to it. `days` are its review and
+    the ends of its versions and waivers, each as the day and the event."""
+
+    bus: str
+    name: str
+    about: str
+    owner: str
+    systems: Sequence[str]
+    classes: Sequence[str]
+    service_levels: Sequence[str]
+    days: Sequence[tuple[str, str]]
+    tests: int
+    probes: int
+
+
+class Inventory(Struct, frozen=True):
+    """The routes of all buses. `systems` and `classes` have the routes of each; `days` is sorted."""
+
+    routes: Sequence[RouteEntry]
+    systems: Mapping[str, Sequence[RouteEntry]]
+    classes: Mapping[str, Sequence[RouteEntry]]
+    days: Sequence[tuple[str, str, RouteEntry]]
+    untested: Sequence[RouteEntry]
+
+
+def without_logins(text: str) -> str:
+    """An address or the options of a step, without the logins that may be written in them."""
+    return mask_login(mask(text))
+
+
+def build_inventory(routes: Sequence[RouteEntry]) -> Inventory:
+    days = sorted(((day, event, route) for route in routes for day, event in route.days), key=lambda item: item[:2])
+    systems, classes = _group(routes, lambda route: route.systems), _group(routes, lambda route: route.classes)
+    return Inventory(routes, systems, classes, days, [route for route in routes if not route.tests])
+
+
+def _group(routes: Sequence[RouteEntry], names: Callable[[RouteEntry], Iterable[str]]) -> dict[str, list[RouteEntry]]:
+    groups: dict[str, list[RouteEntry]] = {}
+    for route in routes:
+        for name in names(route):
+            groups.setdefault(name, []).append(route)
+    return dict(sorted(groups.items()))
+
+
+def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contract]) -> list[RouteEntry]:
+    """The entries of one configuration. Raises ConfigError for a contract or a policy that cannot be read."""
+    graph = build_graph(config)
+    contracts = {name: load_contract(name) for name in graph.contracts}
+    classes = find_classes(config, config.folder / "contracts")
+    waivers = read_policy(config).waivers if has_policy(config) else ()
+    entries = []
+    for links in graph.routes:
+        route, targets = config.routes[links.name], list_targets(links.to, config)
+        ends = [
+            *(item for item in route.sources if "subscription" not in item.traits),
+            *map(config.targets.get, targets),
+        ]
+        entries.append(
+            RouteEntry(
+                bus=bus,
+                name=route.name,
+                about=route.about,
+                owner=route.owner,
+                systems=sorted({_name_system(bus, end) for end in ends if end and not end.target_names}),
+                classes=sorted(classes[route.name]),
+                service_levels=list(dict.fromkeys(_list_levels(route, targets, config))),
+                days=sorted(set(_list_days(route, [contracts[name] for name in links.contracts], config, waivers))),
+                tests=sum(test.route == route.name for test in config.tests),
+                probes=sum(probe.route == route.name for probe in config.probes),
+            )
+        )
+    return entries
+
+
+def _name_system(bus: str, spec: ComponentSpec) -> str:
+    """The host of an address, which is the same system in each bus. Anything else belongs to its bus."""
+    text = without_logins(str(spec.main_value))
+    with suppress(ValueError):
+        address = urlsplit(next((word for word in text.split() if "://" in word), ""))
+        if address.hostname and address.hostname not in ("localhost", "127.0.0.1", "::1"):
+            return address.hostname
+    return f"{spec.component.name} {text} ({bus})"
+
+
+def _list_levels(route: RouteSpec, targets: Sequence[str], config: Config) -> Iterator[str]:
+    """The times and the rates that the configuration sets or watches for a route."""
+    for source in route.sources:
+        if source.reply.kind != "stored":
+            yield f"a reply within {source.reply.timeout:g}s"
+        yield from (f"{rate} for each caller" for rate in (source.limit, source.quota) if rate is not None)
+    if route.expires is not None:
+        yield f"a message expires after {route.expires}"
+    for spec in map(config.targets.__getitem__, targets):
+        if spec.expires is not None:
+            yield f"a delivery to {spec.name} expires after {spec.expires}"
+        if spec.acknowledged_within is not None:
+            yield f"{spec.name} acknowledges within {spec.acknowledged_within}"
+    yield from (f"a probe every {probe.every}" for probe in config.probes if probe.route == route.name)
+    for alert in (item.spec for item in config.alerts.values()):
+        if alert.covers_route(route.name):
+            yield from _describe_alert(alert, {**_ROUTE_LEVELS, **(_TARGET_LEVELS if targets else {})}, "")
+        else:
+            for name in (name for name in targets if name in alert.targets):
+                yield from _describe_alert(alert, _TARGET_LEVELS, f" at {name}")
+
+
+def _describe_alert(alert: AlertSpec, texts: Mapping[str, str], place: str) -> Iterator[str]:
+    for key, text in texts.items():
+        if (value := getattr(alert, key)) is not None:
+            yield f"an alert when {text.format(str(value))}{place}"
+
+
+def _list_days(
+    route: RouteSpec, contracts: Sequence[Contract], config: Config, of_rules: Sequence[RuleWaiver]
+) -> Iterator[tuple[str, str]]:
+    if day := review_day(route):
+        yield str(day), "review"
+    for source in route.sources:
+        if source.sunset is not None:
+            yield str(source.sunset), f"last day of {source.main_value}"
+    for contract in contracts:
+        for version in contract.versions if isinstance(contract, VersionedContract) else ():
+            if version.sunset is not None:
+                yield str(version.sunset), f"last day of {version.contract.name}"
+    for waiver in config.waivers:
+        if f"{waiver.at}.".startswith(f"route.{route.name}."):
+            yield str(waiver.until), f"last day of the waiver of {waiver.code}"
+    for item in of_rules:
+        if item.at == f"route.{route.name}":
+            yield str(item.until), f"last day of the waiver of {item.rule}"

@@ -1,0 +1,153 @@
+"""The files of the catalog. They depend on the configuration alone, and need neither a server nor scripts."""
+
+from __future__ import annotations
+
+import json
+import re
+import zlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC
+from typing import Any, Final
+
+from esb.config.contracts.contract import Contract
+from esb.config.contracts.export import export_contract
+from esb.config.contracts.versions import VersionedContract
+from esb.config.model import Config, RouteSpec
+from esb.config.tools.describe import describe_case, describe_route, describe_step
+from esb.config.tools.graph import RouteLinks, build_graph
+from esb.features.catalog.contract_fields import MAX_FIELDS, list_fields
+from esb.features.catalog.error_handling import describe_outcome, list_route_rules, list_target_rules
+from esb.features.catalog.inventory import RouteEntry, build_inventory, list_routes, without_logins
+from esb.features.catalog.picture import BOX_HEIGHT, BOX_WIDTH, Box, Picture, lay_out
+from esb.features.page.rendering import read_static_files, render
+
+GENERATOR: Final = '<meta name="generator" content="esb catalog">'
+"""Each page has this line."""
+STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
+
+
+def page_name(kind: str, name: str) -> str:
+    """The file of a route or a contract. A name with other characters gets a checksum, so that no two are the same."""
+    slug = re.sub(r"[^a-z0-9_@-]", "_", name)[:100]
+    return f"{kind}-{slug}.html" if slug == name else f"{kind}-{slug}-{zlib.crc32(name.encode()):08x}.html"
+
+
+def registry_files(catalogs: Mapping[str, Catalog]) -> Iterator[tuple[str, bytes]]:
+    """The site of several buses, given by their names: the registry, and the catalog of each in a folder."""
+    folders = {name: page_name("bus", name).removesuffix(".html") + "/" for name in catalogs}
+    inventory = build_inventory([route for name, item in catalogs.items() for route in item.list_routes(name)])
+    configs = {name: item.config for name, item in catalogs.items()}
+    values = {"configs": configs, "folders": folders, "inventory": inventory, "page_name": page_name}
+    yield "index.html", render("catalog/buses.html", now=0, zone=UTC, **values).encode()
+    yield from ((name, read_static_files()[name]) for name in STATIC_FILES)
+    for name, item in catalogs.items():
+        yield from ((folders[name] + file, content) for file, content in item.files())
+
+
+class Catalog:
+    """The site of one configuration. `load_contract` gives a contract by its name."""
+
+    def __init__(self, config: Config, load_contract: Callable[[str], Contract]) -> None:
+        self.config = config
+        self._load_contract = load_contract
+        self._graph = graph = build_graph(config)
+        self._targets = {item.name: item for item in graph.systems if item.kind.startswith("to ")}
+        self._senders: dict[str, list[str]] = {}
+        self._receivers: dict[str, list[str]] = {}
+        for route in graph.routes:
+            for name in route.to:
+                self._senders.setdefault(name, []).append(route.name)
+            for name in dict.fromkeys(route.sources):
+                self._receivers.setdefault(name, []).append(route.name)
+
+    def list_routes(self, bus: str) -> list[RouteEntry]:
+        """Its entries of a registry in which it has this name."""
+        return list_routes(bus, self.config, self._load_contract)
+
+    def files(self) -> Iterator[tuple[str, bytes]]:
+        """Each file with its name. Raises ConfigError for a contract that cannot be read."""
+        owners = sorted({*self._graph.owners, *(item.owner for item in self._graph.systems if item.owner)})
+        inventory = build_inventory(self.list_routes(self.config.bus.name))
+        ends = {"senders": self._senders, "receivers": self._receivers}
+        yield "index.html", self._render("index", **ends, owners=owners, inventory=inventory, folders={})
+        for links in self._graph.routes:
+            yield page_name("route", links.name), self._render_route(links)
+        for name, routes in self._graph.contracts.items():
+            versions = _describe_versions(self._load_contract(name))
+            page = self._render("contract", name=name, routes=routes, versions=versions, max_fields=MAX_FIELDS)
+            yield page_name("contract", name), page
+        for name in STATIC_FILES:
+            yield name, read_static_files()[name]
+
+    def _render(self, template: str, **values: Any) -> bytes:
+        shared = {"config": self.config, "graph": self._graph, "page_name": page_name, "clean": without_logins}
+        return render(f"catalog/{template}.html", now=0, zone=UTC, **shared, **values).encode()
+
+    def _render_route(self, links: RouteLinks) -> bytes:
+        config, route = self.config, self.config.routes[links.name]
+        specs = [config.targets[name] for name in links.to if name in config.targets]
+        return self._render(
+            "route",
+            route=route,
+            links=links,
+            picture=self._draw(route, links),
+            box_size=(BOX_WIDTH, BOX_HEIGHT),
+            callers=self._senders.get(f"route:{route.name}", ()),
+            always=describe_route(route)["to"],
+            steps=[describe_step(step) for step in route.do],
+            cases=[
+                (case, describe_case(case), case.outcome and describe_outcome(case.outcome)) for case in route.cases
+            ],
+            rules=list(list_route_rules(route)),
+            targets=[
+                (self._targets[spec.name], list(list_target_rules(spec, config.retry[route.retry or spec.retry])))
+                for spec in specs
+            ],
+        )
+
+    def _draw(self, route: RouteSpec, links: RouteLinks) -> Picture:
+        callers = [f"route {name}" for name in self._senders.get(f"route:{route.name}", ())]
+        origins = [
+            without_logins(text).replace("topic:", "topic ").partition(" ") for text in (*links.sources, *callers)
+        ]
+        sources = [Box(f"from {n}", "source", kind, about, ["route"]) for n, (kind, _, about) in enumerate(origins)]
+        cases = [
+            Box(f"case {case.name}", "case", case.name, case.when or "otherwise", _ends([to.name for to in case.to]))
+            if case.outcome is None
+            else Box(f"case {case.name}", "case", case.name, case.when or "otherwise", [f"end {case.outcome.kind}"])
+            for case in route.cases
+        ]
+        always = {to.name for to in route.to}
+        by_case = {to.name for case in route.cases for to in case.to}
+        direct = _ends([name for name in links.to if name in always or name not in by_case])
+        if cases and direct:  # a line from the route would cross the cases
+            cases.append(Box("always", "case", "in any case", "", direct))
+        steps = ", ".join(step.component.name for step in route.do)
+        centre = Box("route", "route", route.name, steps, [case.name for case in cases] or direct)
+        used = dict.fromkeys(name for box in cases or [centre] for name in box.to)  # in this order few lines cross
+        return lay_out([sources, [centre], cases, [self._draw_end(name) for name in used]])
+
+    def _draw_end(self, box: str) -> Box:
+        kind, _, name = box.partition(" ")
+        if kind == "end":
+            return Box(box, "end", name)
+        about = without_logins(self._targets[name].about) if name in self._targets else ""
+        return Box(box, "target", name, about.rpartition("://")[2])
+
+
+def _ends(names: Sequence[str]) -> list[str]:
+    return [f"to {name}" for name in dict.fromkeys(names)]
+
+
+def _describe_versions(contract: Contract) -> list[Mapping[str, Any]]:
+    """The fields and the definition of each version. The export leaves out code lists, which may be confidential."""
+    if isinstance(contract, VersionedContract):
+        return [item for version in contract.versions for item in _describe_versions(version.contract)]
+    schema, schemas = export_contract(contract)
+    if contract.checks_xml:
+        text = contract.files[0].read_bytes().decode("utf-8-sig", "replace")
+    else:
+        text = json.dumps(
+            {"schema": schema, **schemas} if schemas else schema, indent=2, ensure_ascii=False, default=str
+        )
+    return [{"name": contract.name, "fields": list_fields(schema, schemas), "text": text}]

@@ -1,0 +1,56 @@
+"""The group's part of the status: silent nodes, the configuration of each node, and the polling node of a route."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypedDict
+
+from esb.admin.serializers import ProblemJson
+from esb.engine.bus import Bus
+from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
+
+
+class NodeStatus(TypedDict):
+    name: str
+    table: str
+    silent: bool
+
+
+def dead_node_problems(bus: Bus | None) -> list[ProblemJson]:
+    """Other nodes that are silent and were not stopped, as problems. All nodes use the same words, so that merged
+    responses have one problem."""
+    if bus is None or not bus.cluster.membership.is_clustered:
+        return []
+    reason = "the node does not respond and was not stopped: check it; esb nodes shows since when"
+    called = [bus.cluster.membership.member_list.display_name(item) for item in bus.cluster.membership.silent_members]
+    return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
+
+
+def list_node_states(bus: Bus | None) -> list[NodeStatus]:
+    """Each node with the configuration that it runs ("" when it is not up) and whether it is silent; empty for a bus
+    without a group."""
+    if bus is None or not bus.cluster.membership.is_clustered:
+        return []
+    members = bus.cluster.membership.member_list
+    states = [(item, bus.cluster.membership.state_of(item)) for item in (members.local, *members.members.values())]
+    return [
+        {
+            "name": members.display_name(item),
+            "table": item.config_hash if state in ("here", "up") else "",
+            "silent": state == "silent",
+        }
+        for item, state in states
+    ]
+
+
+def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
+    """This node's name when it runs a polling one of these sources, which only one node does at a time."""
+    if bus is None or not bus.cluster.membership.is_clustered:
+        return []
+    mine = any(state.is_local and runs_on_one_node(state.spec) for state in sources)
+    return [bus.cluster.membership.member_list.display_name(bus.cluster.membership.member_list.local)] if mine else []
+
+
+def count_lost_queues(bus: Bus | None) -> int:
+    """Queues that have disappeared from the broker since this start. Each was created again."""
+    return 0 if bus is None else bus.cluster.node.lost_queue_count

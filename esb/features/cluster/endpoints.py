@@ -1,0 +1,92 @@
+"""Endpoints that list the nodes of a group with their states, and remove a node."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, parse_action
+from esb.admin.request_types import ForgetNodeRequest, NoParameters
+from esb.admin.serializers import Forgotten, WithNext, format_time
+from esb.config.toml.diagnostics import suggest_word
+from esb.engine.standalone import AnyMembership
+from esb.features.cluster.nodes.member_list import Member
+
+_BROKER_AWAY = "unknown: the broker is not available"
+_NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
+
+
+class MemberJson(TypedDict):
+    id: str
+    name: str
+    heard: str | None
+    table: str
+
+
+class NodeJson(MemberJson):
+    state: str
+    why: str
+
+
+class NodeList(WithNext):
+    nodes: list[NodeJson]
+
+
+async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
+    """This node first, then the others by name."""
+    peers = control.require_bus().cluster.membership
+    local = peers.member_list.local
+    others = sorted(peers.member_list.members.values(), key=lambda item: (item.name, item.id))
+    return {
+        "nodes": [
+            {**_member_row(local, local.name), "state": "here", "why": ""},
+            *(_peer_row(peers, item) for item in others),
+        ],
+        "next": "esb status",
+    }
+
+
+def _member_row(item: Member, name: str) -> MemberJson:
+    last_seen = format_time(item.last_seen_at) if item.last_seen_at else None
+    return {"id": item.id, "name": name, "heard": last_seen, "table": item.config_hash}
+
+
+def _peer_row(peers: AnyMembership, item: Member) -> NodeJson:
+    state = peers.state_of(item)
+    return {
+        **_member_row(item, peers.member_list.display_name(item)),
+        "state": state,
+        "why": _unknown_reason(peers) if state == "unknown" else "",
+    }
+
+
+def _unknown_reason(peers: AnyMembership) -> str:
+    """The reason why the state of a node is unknown."""
+    return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
+
+
+async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgotten:
+    """Removes a node from the member list; it is back as soon as it sends a sign of life. Raises NodeStateUnknown when
+    the state of the node is unknown, unless the request has `unheard`."""
+    peers, name = control.require_bus().cluster.membership, request["name"]
+    if not peers.is_clustered:
+        raise BadRequest("this bus runs without a broker and has no other nodes")
+    named = peers.member_list.find_members(name)
+    absent = [item for item in named if peers.state_of(item) != "up"]
+    if len(absent) > 1:
+        raise BadRequest(f"several nodes have the name {name!r:.60}: write {' or '.join(item.id for item in absent)}")
+    if not named:
+        names = [peers.member_list.display_name(item) for item in peers.member_list.members.values()]
+        raise UnknownName(
+            f"there is no other node {name!r:.60}; {suggest_word(name, names) if names else 'there is none'}"
+        )
+    if not absent:
+        raise BadRequest(f"node {name} is running: stop it first")
+    if peers.state_of(absent[0]) == "unknown" and not request.get("unheard"):
+        raise NodeStateUnknown(
+            f"the state of node {name} is {_unknown_reason(peers)}; --though-it-may-live removes it anyway"
+        )
+    action = parse_action(request, "forget")
+    await control.record_action(action, f"node {absent[0].id}")
+    peers.forget(absent[0], action.actor)
+    return {"forgotten": name, "next": "esb nodes"}

@@ -1,0 +1,399 @@
+"""One node of a group on RabbitMQ. Each target has a queue between the outbox and the lanes, shared by all nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.model import Config, ReplySpec, TargetSpec
+from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
+from esb.engine.delivery.batch_collector import BatchCollector
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.reply_correlation import PendingReplies
+from esb.engine.staged.aggregation_state import Arrival
+from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.store.records import NewDelivery
+from esb.engine.store.store import Store
+from esb.engine.store.write_retry import write_until_done
+from esb.errors import DecodeError
+from esb.features.cluster.nodes.consumer import DeliveryConsumer
+from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
+from esb.features.cluster.nodes.key_partitions import KeyPartitions
+from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner, is_owner_target
+from esb.features.cluster.nodes.lane_source import LaneSource
+from esb.features.cluster.nodes.leases import Leases
+from esb.features.cluster.nodes.lost_frames import LostFrames
+from esb.features.cluster.nodes.membership import Membership
+from esb.features.cluster.nodes.publisher import Publisher
+from esb.features.cluster.nodes.queue_drain import QueueDrain
+from esb.features.cluster.nodes.receipts import Receipts
+from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
+from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
+from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
+from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
+from esb.features.cluster.rabbitmq.server_settings import parse_server
+from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
+from esb.features.cluster.rabbitmq.wire_format import (
+    MAX_ANSWER_BYTES,
+    MAX_FRAME_BYTES,
+    MAX_FRAME_DELIVERIES,
+    DeliveryReceipt,
+)
+from esb.features.cluster.store import broker_sent
+from esb.plugin.option_types import Size
+
+log = logging.getLogger("esb.cluster")
+
+PREFETCH_FRAMES = 16
+"""Frames of receipts that are received before the first is acknowledged."""
+STOP_TIMEOUT_S = 2.0
+"""Seconds to wait for the last confirms of the broker when the bus stops."""
+
+
+StartTask = Callable[[Coroutine[Any, Any, None], str], Any]
+"""Starts a named task that lives as long as the bus."""
+
+
+class GroupNode:
+    """Connects the parts of one node. It is created while the bus is built; `start` runs it, targets first."""
+
+    is_clustered = True
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        services: BusServices,
+        clock: Clock,
+        pending_replies: PendingReplies,
+        replies: Mapping[str, ReplySpec],
+        enqueue: Callable[[Any], None],
+    ) -> None:
+        self.topology = Topology(config.bus.name)
+        self.queues = {queue: spec.name for spec in config.targets.values() for queue in self._queue_names(spec)}
+        self.node = store.node
+        queues = [*self.queues, *self.topology.key_queues.names, self.topology.receipt_queue(self.node)]
+        self.server = server = parse_server(config.bus, services, config.folder)
+        self.broker = RabbitMQBroker(server, self.topology, self.node, queues, services.health)
+        self.frames = FrameCipher(store.cipher, services.health)
+        self.control_channel = RabbitMQControlChannel(server, config.bus.name, self.node, services.health, self.frames)
+        self.windows = {name: PrefetchWindow(name, store, clock) for name in config.targets}
+        self.sent_deliveries = SentDeliveries(
+            store, clock, self.windows, config.targets, pending_replies, replies, enqueue
+        )
+        self.leases = Leases(self.broker, self.topology)
+        self.receipts = Receipts(store, self.broker, self.topology, self.frames)
+        self.idempotency_keys: IdempotencyKeys | None = None
+        self.partitions: KeyPartitions | None = None
+        self.consumers: dict[str, DeliveryConsumer] = {}
+        self.removed_targets: set[str] = set()
+        """Removed targets that still have deliveries at the broker."""
+        self._publishers: dict[str, Publisher] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._queue_drain = QueueDrain(self.queues, self.sent_deliveries, self._make_consumer, self.broker.forget_queue)
+        self._store = store
+        self._clock = clock
+        self._services = services
+        self._membership: Membership | None = None
+        self.broker.on_queues_lost = self._on_queues_lost
+
+    @property
+    def has_other_nodes(self) -> bool:
+        """Whether the group has other nodes."""
+        return self._membership is not None and bool(self._membership.member_list.members)
+
+    @property
+    def lost_queue_count(self) -> int:
+        """Queues that disappeared from the broker while this node was connected."""
+        return self.broker.lost_queue_count
+
+    def share_state(self, membership: Membership, on_ended: Callable[[], None]) -> None:
+        """Shares the state that steps keep between messages: each order key has its state at one node. `on_ended` is
+        called when aggregation groups have ended because another node owns their keys now."""
+        self._membership = membership
+        self.partitions = KeyPartitions(
+            self._store, self.broker, self.topology, membership, self._services.health, on_ended
+        )
+
+    def share_idempotency_keys(self, decided: asyncio.Event) -> IdempotencyKeys:
+        """Shares idempotency keys with the group, after `share_state`. `decided` is set when messages that waited for a
+        decision on their key may continue."""
+        membership = self._membership
+        assert membership is not None
+        self.idempotency_keys = IdempotencyKeys(
+            self._store,
+            self.broker,
+            self.topology.key_queues,
+            partial(membership.broadcast, "keys"),
+            membership.member_list.name_of,
+            decided,
+            self.frames,
+        )
+        membership.message_handlers["keys"] = self.idempotency_keys.on_decision
+        return self.idempotency_keys
+
+    def owns_state(self, route: str, group: GroupKey | None) -> bool:
+        """Whether this node may continue an aggregation group of a route; None stands for any group."""
+        return group is None or self.partitions is None or self.partitions.may_own(group)
+
+    def delivery_to_key_owner(self, arrival: Arrival) -> NewDelivery | None:
+        """The delivery that forwards a message to the node that owns its key, None if it needs none."""
+        return delivery_to_key_owner(arrival)
+
+    def lane_source(self, spec: TargetSpec) -> LaneSource:
+        """Provides the deliveries of a target from the broker. The origin node notifies the sender when the receipt
+        arrives, so that the lane has no pending replies."""
+        consumer = self.consumer(spec)
+        return LaneSource(
+            queue=consumer,
+            outcomes=consumer,
+            pending_replies=PendingReplies(self._clock),
+            owns_key=consumer.owns if isinstance(consumer, PartitionedConsumer) else lambda key: True,
+            is_local=False,
+        )
+
+    def window_of(self, lane: Lane) -> PrefetchWindow:
+        """The window on the outbox from which the deliveries of the lane's target are published."""
+        return self.windows[lane.name]
+
+    def set_targets(self, targets: Mapping[str, TargetSpec]) -> None:
+        """Applies changed targets to the outcomes that arrive from now on."""
+        self.sent_deliveries.targets = targets
+
+    def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
+        """A new consumer, which provides the deliveries for the lane of a target."""
+        self.windows.setdefault(spec.name, PrefetchWindow(spec.name, self._store, self._clock))
+        self.consumers[spec.name] = self._make_consumer(spec.name, self._queue_names(spec))
+        return self.consumers[spec.name]
+
+    def _make_consumer(self, target: str, queues: Sequence[str]) -> DeliveryConsumer:
+        arguments = (
+            target, queues, self.windows[target], self.sent_deliveries, self.receipts, self._store, self.broker,
+            self._clock,
+            self._queue_drain.wait_until_free,
+        )  # fmt: skip
+        if not is_owner_target(target):
+            return DeliveryConsumer(*arguments)
+        assert self.partitions is not None
+        self.partitions.needed.set()
+        return PartitionedConsumer(*arguments, partitions=self.partitions)
+
+    def _queue_names(self, spec: TargetSpec) -> Sequence[str]:
+        return self.topology.target_queues(spec.name, spec.partitions).names
+
+    def attach_lane(self, lane: Lane) -> None:
+        """Connects a new lane to its consumer. Frames on their way to the broker continue; later ones go to the queues
+        of this lane."""
+        consumer, publisher = self.consumers[lane.name], self._publishers.get(lane.name)
+        consumer.attach_lane(
+            lane.flow, skips_stuck=lane.spec.when_stuck == "skip", recorded_begins=lane.outcomes.policy.recorded_begins
+        )
+        self._queue_drain.attach(consumer)
+        if lane.spec.off is not None:
+            self._stop_publisher(lane.name)
+        elif publisher is not None:
+            publisher.attach_lane(
+                PartitionedQueue(consumer.queues),
+                lane.flow,
+                consumer.add_local,
+                self._batch_collector(lane),
+                lane.outcomes.policy.needs_begin_record,
+            )
+        else:
+            self._publishers[lane.name] = Publisher(
+                lane.name, PartitionedQueue(consumer.queues), self.windows[lane.name], self.sent_deliveries,
+                self._store, self.broker,
+                lane.flow, consumer.add_local, self._batch_collector(lane), lane.outcomes.policy.needs_begin_record,
+                self.frames, MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
+            )  # fmt: skip
+
+    def _batch_collector(self, lane: Lane) -> BatchCollector | None:
+        """The collector for a target that takes batches, limited to what one frame holds."""
+        form = lane.spec.batch
+        if form is None:
+            return None
+        form = replace(form, count=min(form.count, MAX_FRAME_DELIVERIES), size=min(form.size, Size(MAX_FRAME_BYTES)))
+        return BatchCollector(self.windows[lane.name], form, self._clock, lambda: lane.flow.is_paused)
+
+    def _stop_publisher(self, target: str) -> None:
+        if target in self._publishers:
+            self._publishers[target].stop()
+
+    async def stop_publishing(self) -> None:
+        """Stops all publishers, and returns when the broker has confirmed or refused the last frames."""
+        for publisher in self._publishers.values():
+            publisher.stop()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STOP_TIMEOUT_S):
+                await asyncio.gather(*(publisher.wait_until_idle() for publisher in self._publishers.values()))
+
+    def add_lane(self, lane: Lane, start_task: StartTask) -> None:
+        """Attaches a lane that was created while the bus runs, and declares its queues."""
+        self.attach_lane(lane)
+        self.removed_targets.discard(lane.name)
+        names = self._queue_names(lane.spec)
+        self.broker.add_queues([queue for queue in names if queue not in self.queues])
+        self.queues |= dict.fromkeys(names, lane.name)
+        self._start_publishing(lane.name, start_task)
+
+    def _start_publishing(self, target: str, start_task: StartTask) -> None:
+        """Starts to read the due deliveries of a target and to publish them."""
+        loops = {f"window {target}": self.windows[target].run}
+        if target in self._publishers:
+            loops[f"forwarder {target}"] = self._publishers[target].run
+        for name, work in loops.items():
+            if name not in self._tasks:
+                self._tasks[name] = start_task(work(), name)
+
+    def remove_target(self, target: str) -> None:
+        """Stops publishing for a target that was removed from the configuration. Its deliveries stay until
+        `finish_lane`."""
+        self.removed_targets.add(target)
+        self._stop_publisher(target)
+
+    async def finish_lane(self, consumer: DeliveryConsumer) -> None:
+        """Drains the queues of an ended lane that no other lane uses. Returns when they have no delivery of this node,
+        so that the deliveries of a removed target can be moved."""
+        target = consumer.target
+        if target in self._publishers:
+            await self._publishers[target].wait_until_idle()
+        consumer.release_rows()
+        await self._queue_drain.detach(consumer)
+        self._forget_if_empty(target)
+
+    def _forget_if_empty(self, target: str) -> None:
+        """Forgets a removed target when the broker has no delivery of it."""
+        if target not in self.removed_targets or target in self.queues.values():
+            return
+        for name in (f"window {target}", f"forwarder {target}"):
+            if name in self._tasks:
+                self._tasks.pop(name).cancel()
+        self._publishers.pop(target, None)
+        self.windows[target].clear()
+        self.removed_targets.discard(target)
+
+    async def recover_sent(self, absent_targets: Collection[str]) -> None:
+        """Requeues the deliveries that an earlier run sent to another group. Deliveries of removed targets keep
+        waiting."""
+        for target, queue in await self._store.query(broker_sent.list_queues):
+            if not (target in absent_targets or self.recover_queue(target, queue)):
+                await self._store.reclaim(target, queue)
+
+    async def reclaim(self, target: str) -> int:
+        """Requeues all deliveries of a target that the broker has, at an operator's request. Returns their number.
+        Raises StoreError."""
+        return await self.sent_deliveries.reclaim([target], confirmed=True)
+
+    def recover_queue(self, target: str, queue: str) -> bool:
+        """Registers, before the start, a queue that has deliveries of this node. They return to the outbox if the
+        configuration no longer has the queue. Returns False for a queue of another group, which cannot be drained."""
+        if queue in self.queues:
+            return True
+        if not self.topology.has_deliveries(queue):
+            return False
+        self.windows.setdefault(target, PrefetchWindow(target, self._store, self._clock))
+        self.queues[queue] = target
+        self.broker.add_queues([queue], fresh=False)
+        if target not in self.consumers:
+            self.removed_targets.add(target)
+        return True
+
+    async def _drain_queue(self, target: str, queue: str) -> None:
+        await self._queue_drain.drain(target, queue)
+        self._forget_if_empty(target)
+
+    async def wait_until_unique(self) -> None:
+        """Returns when no other process runs this node's store, or when the broker does not reply."""
+        await self.broker.wait_until_unique()
+
+    async def start(self, start_task: StartTask) -> None:
+        """Starts all tasks. `start_task` starts one that lives as long as the bus."""
+        await self.receipts.load()
+        node = self.topology.receipt_queue(self.node)
+        self.broker.consume(node, self._on_receipts, prefetch=PREFETCH_FRAMES)
+        self.broker.consume(self.topology.dead_frame_queue, self._on_dead_frame, prefetch=1)
+        start_task(self.broker.run(), "broker")
+        if self.idempotency_keys is not None:
+            start_task(self.idempotency_keys.run(), "idempotency keys")
+        if self.partitions is not None:
+            start_task(self.partitions.run(), "partitions")
+        start_task(self.receipts.write_pending(), "receipts")
+        start_task(self.receipts.send_stored(), "receipts out")
+        start_task(LostFrames(self.queues, self.sent_deliveries, self.broker).run(), "lost frames")
+        for target in self.windows:
+            self._start_publishing(target, start_task)
+        for queue, target in self.queues.items():
+            if not self._queue_drain.is_used(queue):
+                start_task(self._drain_queue(target, queue), f"queue {queue}")
+
+    async def _on_receipts(self, frame: ReceivedFrame) -> None:
+        """Commits the outcomes of this node's deliveries, all of them before the frame is acknowledged."""
+        try:
+            content = self.frames.decode_receipts(frame.body)
+        except DecodeError as error:
+            log.error("a frame of receipts cannot be read and is set aside: %s", error)
+            await self.broker.discard(frame)
+            return
+        futures = [self.sent_deliveries.settle(receipt, content.node) for receipt in content.receipts]
+        # A lost connection cancels this handler. The commits and their follow-up work must still finish.
+        results = await asyncio.shield(asyncio.gather(*futures, return_exceptions=True))
+        for receipt, result in zip(content.receipts, results, strict=True):
+            if isinstance(result, BaseException):
+                await write_until_done(partial(self.sent_deliveries.settle, receipt, content.node), "an outcome")
+        await self.broker.acknowledge(frame)
+
+    async def _on_dead_frame(self, frame: ReceivedFrame) -> None:
+        """Marks the deliveries of a frame that the broker dead-lettered as dead at their origin node. An unreadable
+        frame is saved to a file."""
+        try:
+            content, _ = self.frames.decode_deliveries(frame.body)
+        except DecodeError:
+            path = await asyncio.to_thread(_save_dead_frame, self._store.folder, frame.body)
+            self._services.health("broker.dead-frames", "degraded", f"an unreadable frame is saved in {path}")
+            await self.broker.acknowledge(frame)
+            return
+        for delivery in content.deliveries:
+            reason = "broker: the queue has dropped the frame"
+            receipt = DeliveryReceipt(
+                row=delivery.row,
+                uid=delivery.uid,
+                attempts=delivery.attempts,
+                state="dead",
+                reason=reason,
+                counts=False,
+                maybe_sent=True,
+                since=delivery.since,
+            )
+            if content.node == self.node:
+                await write_until_done(partial(self.sent_deliveries.settle, receipt), "an outcome")
+            else:
+                await write_until_done(partial(self.receipts.add, content.node, receipt, lambda: None), "a receipt")
+        await self.broker.acknowledge(frame)
+
+    async def _on_queues_lost(self, queues: Collection[str]) -> None:
+        """Requeues the deliveries that were in missing queues. If this node's receipt queue was missing, no receipt has
+        arrived, so all its deliveries are requeued."""
+        if self.topology.receipt_queue(self.node) in queues:
+            await self.sent_deliveries.reclaim()
+            return
+        await self.sent_deliveries.reclaim({self.queues[queue] for queue in queues if queue in self.queues})
+
+
+def _save_dead_frame(folder: Path, body: bytes) -> Path:
+    """Writes the bytes of a dead frame to a file named by their hash."""
+    path = folder / DEAD_FRAMES_FOLDER / hashlib.sha256(body).hexdigest()
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(seal_for(path, body))
+    return path

@@ -1,0 +1,215 @@
+"""Routes messages to the node that owns the state of their order key.
+
+Any node accepts a message. In front of a step with state, the message ends at that node with a delivery to its own
+route. This delivery passes through the partition queue of the key like any other, and becomes a message of the owner.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.sections.stateful import is_stateful
+from esb.engine.delivery.delivery_builder import NeedsAttention
+from esb.engine.routing.planner import Planner
+from esb.engine.staged.aggregation_state import Arrival
+from esb.engine.staged.resume import OWNED_FOLD
+from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+from esb.engine.store.store import Store
+from esb.errors import Unavailable
+from esb.features.cluster.nodes.consumer import DeliveryConsumer
+from esb.features.cluster.nodes.order_keys import LOCK_POLL_S, PARTITION_COUNT, order_key
+from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
+from esb.features.cluster.rabbitmq.topology import PartitionedQueue
+from esb.features.cluster.store import key_owner_messages
+from esb.features.cluster.store.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
+from esb.plugin.interfaces import Component, Context, Receipt
+from esb.plugin.remote_steps import Answer
+
+if TYPE_CHECKING:
+    from esb.features.cluster.nodes.key_partitions import KeyPartitions
+
+MAX_RELEASE_CHECKS = 40
+"""Checks of whether received deliveries have ended, before releasing a partition is given up."""
+MAX_OWNER_HOPS = 3
+"""The most moves between nodes on one route that are considered when the later ids of a message are looked up."""
+_MESSAGE_VALUE = "message"
+
+
+class Options(Struct, frozen=True):
+    """The target to key owners has no options."""
+
+
+class ForwardedState(Struct, frozen=True, kw_only=True):
+    """The planning state that is forwarded with a message's body and headers. `step` is the next step to run."""
+
+    step: str
+    made: MessageOrigin
+    caller: str
+    source: dict[str, Any]
+    trace: bytes
+    answers: dict[int, dict[str, Answer]]
+
+
+_encode = msgspec.json.Encoder(enc_hook=str).encode
+_decode = msgspec.json.Decoder(ForwardedState).decode
+
+
+@asynccontextmanager
+async def _open(options: Options, context: Context) -> AsyncIterator[None]:
+    yield None
+
+
+OWNER = Component(
+    kind="target", name="owner", about="The nodes that keep the state of a route", options=Options, main="", open=_open,
+    example="", idempotent="yes",
+)  # fmt: skip
+
+
+def forwarded_ids(uid: str, targets: Iterable[str]) -> Iterator[str]:
+    """The ids that a message may have at the nodes that owned its keys."""
+    for target in filter(is_owner_target, targets):
+        here = uid
+        for _ in range(MAX_OWNER_HOPS):
+            here = forwarded_id(f"{here}.{target}")
+            yield here
+
+
+def is_owner_target(target: str) -> bool:
+    """Whether a target leads to the owners of a route's keys."""
+    return target.startswith(KEY_OWNER_PREFIX)
+
+
+def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:
+    """The configuration with a further target for each route that keeps state. Without a broker the target is added
+    only while deliveries for it remain from a time with one (`has_deliveries`)."""
+    owner_targets = [_owner_target(route) for route in config.routes.values() if is_stateful(route)]
+    needed = {way.name: way for way in owner_targets if config.bus.broker != "embedded" or has_deliveries(way.name)}
+    return replace(config, targets={**config.targets, **needed}) if needed else config
+
+
+def _owner_target(route: RouteSpec) -> TargetSpec:
+    return TargetSpec(
+        name=f"{KEY_OWNER_PREFIX}{route.name}", component=OWNER, options=Options(), place=("route", route.name),
+        owner=route.owner,
+        about=f"to the nodes that have the keys of {route.name}", partitions=PARTITION_COUNT, when_stuck="skip",
+    )  # fmt: skip
+
+
+def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
+    """The delivery that forwards a message to the node that owns its key. None when the message is there already or
+    needs no forwarding. A message whose key had another text in format 1 goes to the owner of that text first."""
+    row, is_forwarded = arrival.row, arrival.row.stage.startswith(OWNED_FOLD)
+    name = arrival.name if is_forwarded else arrival.former or arrival.name
+    if (is_forwarded and arrival.former is None) or arrival.planner.route.steps[arrival.stop].step.of_parts:
+        return None
+    sent = ForwardedState(
+        step=name.step, made=row.made, caller=row.caller, source=dict(row.source), trace=row.trace,
+        answers={step: dict(by_target) for step, by_target in row.answers.items()},
+    )  # fmt: skip
+    values = {_MESSAGE_VALUE: _encode(sent).decode()}
+    return NewDelivery(target=f"{KEY_OWNER_PREFIX}{row.route}", order_key=order_key(name), values=values)
+
+
+class PartitionedConsumer(DeliveryConsumer):
+    """Consumes those queues of a route whose partitions this node owns."""
+
+    def __init__(self, *arguments: Any, partitions: KeyPartitions) -> None:
+        super().__init__(*arguments)
+        self._partitions = partitions
+        partitions.consumers.add(self)
+
+    def _may_consume(self, queue: str) -> bool:
+        return self._is_draining or self._partitions.may_consume(queue)
+
+    async def release_partition(self, number: int) -> bool:
+        """Stops consuming a partition. Returns whether everything received from it has ended."""
+        if self._is_draining:
+            return False
+        for queue in [queue for queue in self._consumed if queue.endswith(f".{number}")]:
+            self._consumed.discard(queue)
+            await self._broker.stop(queue)
+        for _ in range(MAX_RELEASE_CHECKS):
+            if not self._unpacking_count and self._frames.idle:
+                return True
+            await asyncio.sleep(LOCK_POLL_S)
+        return False
+
+    def owns(self, key: str) -> bool | None:
+        """Whether this node owns a key; None while that is not known."""
+        queue = PartitionedQueue(self.queues).queue_for(key)
+        return self._partitions.owns(queue) if self._partitions.is_known(queue) else None
+
+    async def on_frame(self, frame: ReceivedFrame) -> None:
+        """Leaves the frame to the new owner if this node was removed from the group while it was disconnected."""
+        if self._is_draining or await self._partitions.confirm_owned(frame.queue):
+            await super().on_frame(frame)
+        else:
+            self._consumed.discard(frame.queue)
+            await self._broker.cancel(frame.queue)
+
+
+class KeyOwnerSender:
+    """Sends the messages of a route to the nodes that own their keys. It runs at one of them: a delivery succeeds when
+    its message is in this node's store."""
+
+    def __init__(
+        self,
+        store: Store,
+        current_planner: Callable[[str], Planner | None],
+        staged: asyncio.Event,
+        owns_key: Callable[[str], bool | None],
+    ) -> None:
+        self._store = store
+        self._current_planner = current_planner
+        self._staged = staged
+        self._owns_key = owns_key
+
+    async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+        """Accepts the message at this node. The same message is accepted once, however often it arrives."""
+        if row.row > 0:
+            self._refuse_large(row)
+        await self._accept(row, self._store)
+        self._staged.set()
+        return None
+
+    def _refuse_large(self, row: StoredDelivery) -> None:
+        """Refuses a delivery that is too large for the broker, unless this node owns its key."""
+        owns = self._owns_key(row.order_key or "")
+        if owns is None:
+            raise Unavailable("the node that has its key is not known now")
+        if not owns:
+            raise NeedsAttention(f"{row.size} bytes are too many for the broker, but another node has its key")
+
+    async def _accept(self, row: StoredDelivery, store: Store) -> None:
+        sent = _decode(row.values[_MESSAGE_VALUE])
+        planner = self._current_planner(row.route)
+        stops: Mapping[str, int] = (
+            {} if planner is None else {planner.route.step_name(stop): stop for stop in planner.route.stops}
+        )
+        if planner is None or sent.step not in stops:
+            raise Unavailable(f"the node that has its key runs no route {row.route} with {sent.step}")
+        data = await store.read_body(row.body_id) if row.content is None else row.content
+        body = replace(await store.write_body(data), media=row.media)
+        new = NewMessage(
+            uid=forwarded_id(row.id),
+            made=sent.made if sent.made in ("part", "gathered") else "route",
+            route=row.route,
+            accepted_at=row.accepted_at,
+            body=body,
+            headers=row.headers,
+            source=sent.source,
+            caller=sent.caller,
+            stage=f"{OWNED_FOLD}:{stops[sent.step]}",
+            trace=sent.trace,
+            config_hash=planner.route.config_hash,
+        )
+        if not await store.write(lambda transaction: key_owner_messages.accept_message(transaction, new, sent.answers)):
+            raise NeedsAttention("conflict: an earlier message has the same idempotency key and another body")

@@ -1,0 +1,97 @@
+"""Selects the node that runs a source which only one node may run.
+
+Without the broker a node cannot know whether another node is alive. The source then runs at every node, unless it is
+declared to wait. A message that two nodes create has the same id at both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from esb.errors import EsbError
+from esb.features.cluster.rabbitmq.interfaces import Broker
+from esb.features.cluster.rabbitmq.topology import Topology
+from esb.plugin.interfaces import Share
+
+log = logging.getLogger("esb.cluster")
+
+CHECK_INTERVAL_S = 1.0
+"""Seconds between two checks of a lease."""
+BROKER_TIMEOUT_S = 10.0
+"""Seconds without a broker after which a source runs without a lease."""
+LOST_TIMEOUT_S = 30.0
+"""Seconds of being connected without the lease after which another node counts as its holder. The broker may treat a
+lost connection of this node as open for this long."""
+
+
+class LeasedShare(Share):
+    """The share of a source that is held by a lease: all of its objects."""
+
+    is_contested = True
+
+    def __init__(self, broker: Broker, lease: str) -> None:
+        self._broker = broker
+        self._lease = lease
+
+    def is_ending(self) -> bool:
+        return self._broker.connected and not self._broker.exclusive_locks.holds(self._lease)
+
+
+class Leases:
+    """The leases of one node."""
+
+    is_clustered = True
+
+    def __init__(self, broker: Broker, topology: Topology) -> None:
+        self._broker = broker
+        self._topology = topology
+
+    @asynccontextmanager
+    async def lease(self, source: str, *, can_wait: bool = False) -> AsyncIterator[Share]:
+        """Runs the block at one node at a time, as long as the broker is connected. Raises EsbError when another node
+        has taken over. With `can_wait`, a lease that another node held is not taken while the broker is unreachable."""
+        name = self._topology.lease_name(source)
+        self._broker.exclusive_locks.request(name)
+        share, end = LeasedShare(self._broker, name), asyncio.timeout(None)
+        try:
+            await self._acquire(name, source, can_wait=can_wait)
+            async with end:
+                watching = asyncio.ensure_future(self._watch(share, end))
+                try:
+                    yield share
+                finally:
+                    watching.cancel()
+        except TimeoutError as error:
+            if not end.expired():
+                raise
+            raise EsbError("another node runs it now") from error
+        finally:
+            await self._broker.exclusive_locks.release(name)
+
+    async def _acquire(self, name: str, source: str, *, can_wait: bool) -> None:
+        locks, away, refused = self._broker.exclusive_locks, 0.0, 0.0
+        while not locks.holds(name):
+            if self._broker.connected:
+                away, refused = 0.0, refused + CHECK_INTERVAL_S
+            elif can_wait and refused > CHECK_INTERVAL_S:
+                log.info(
+                    "%s stays with another node while the broker is not available", source, extra={"component": source}
+                )
+                await locks.release(name)
+                await self._broker.wait_until_ready()
+                await asyncio.sleep(BROKER_TIMEOUT_S)  # the holder connects again meanwhile, and keeps the lease
+                locks.request(name)
+            elif (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
+                log.warning("%s runs without a lease: the broker is not available", source, extra={"component": source})
+                return
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _watch(self, share: Share, end: asyncio.Timeout) -> None:
+        lost = 0.0
+        while lost <= LOST_TIMEOUT_S:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            lost = lost + CHECK_INTERVAL_S if share.is_ending() else 0.0
+        end.reschedule(asyncio.get_running_loop().time())

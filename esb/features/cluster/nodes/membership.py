@@ -1,0 +1,397 @@
+"""The other nodes of the group, over the control channel: heartbeats, requests, and actions that apply to all nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Literal
+from uuid import uuid4
+
+from msgspec import Struct
+
+from esb.clock import Clock
+from esb.engine.delivery.flow_control import BY_TIME
+from esb.engine.store.store import Store
+from esb.errors import DecodeError, EsbError, describe
+from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
+from esb.features.cluster.rabbitmq.control_messages import (
+    MAX_BODY_BYTES,
+    VERSION,
+    News,
+    Notice,
+    Reply,
+    Request,
+    decode,
+    encode,
+)
+from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage, Disconnected
+from esb.features.cluster.store import members
+
+log = logging.getLogger("esb.cluster")
+
+NEWS_INTERVAL_S = 5.0
+"""Seconds between two heartbeats."""
+ECHO_TIMEOUT_S = 16.0
+"""Seconds without receiving this node's own messages, after which the control channel reconnects."""
+MAX_MISSED_ECHOES = 2.0
+"""Own heartbeats that may fail to come back before this node stops reporting others as silent: its reception may be
+broken."""
+SAVE_INTERVAL_S = 60.0
+"""Seconds between two saves of the times at which the other nodes were last seen."""
+REPLY_TIMEOUT_S = 3.0
+"""Seconds for a node to reply, or to report that it is working on the request."""
+PROGRESS_DELAY_S = 1.0
+"""Seconds after which a node reports that it is working on a request."""
+WORK_TIMEOUT_S = 35.0
+"""Seconds for the reply of a node that is working on the request."""
+
+MissingState = Literal["silent", "stopped", "refused"]
+
+
+class MissingNode(Struct, frozen=True):
+    """A node without a reply: it is silent, was stopped, or refused (`reason`)."""
+
+    name: str
+    state: MissingState
+    since: float | None = None
+    reason: str = ""
+
+
+class NodeReplies(Struct, frozen=True):
+    """The replies of the other nodes by name, as status and JSON, and the nodes without one. `away` means that the
+    broker is not connected, so that no node was asked."""
+
+    replies: Mapping[str, tuple[int, bytes]]
+    missing: Sequence[MissingNode] = ()
+    away: bool = False
+
+
+class PendingRequest:
+    """A request that was sent. With `changes_state` it changes state, and each node asks for confirmation before
+    executing it."""
+
+    def __init__(self, *, changes_state: bool) -> None:
+        self.changes_state = changes_state
+        self.working: set[str] = set()
+        self.replies: dict[str, tuple[int, bytes]] = {}
+        self.changed = asyncio.Event()
+
+    def add_reply(self, reply: Reply) -> None:
+        if reply.status:
+            self.replies[reply.node] = (reply.status, reply.body)
+            self.working.discard(reply.node)
+        else:
+            self.working.add(reply.node)
+        self.changed.set()
+
+    async def wait_for(self, nodes: Callable[[], set[str]], seconds: float) -> None:
+        """Returns when all these nodes have replied, or when the time is over."""
+        try:
+            async with asyncio.timeout(seconds):
+                while nodes() - set(self.replies):
+                    self.changed.clear()
+                    await self.changed.wait()
+        except TimeoutError:
+            return
+
+
+class Membership:
+    """The group as this node sees it.
+
+    `handle_request` handles a request of another node (method, path, parameters). `apply_notice` applies an action of
+    another node; `notice_handlers` do so for actions of one scope. `message_handlers` receive broadcasts by their kind.
+    As the `PauseStore` of the bus it broadcasts every pause.
+    """
+
+    is_clustered = True
+
+    def __init__(
+        self,
+        local: Member,
+        control_channel: ControlChannel,
+        store: Store,
+        clock: Clock,
+        apply_notice: Callable[[Notice], None],
+    ) -> None:
+        self.member_list = MemberList(local)
+        self.handle_request: Callable[[str, str, bytes], Awaitable[tuple[int, bytes]]] = _refuse_request
+        self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
+        self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
+        self._control_channel = control_channel
+        self._store = store
+        self._clock = clock
+        self._apply_notice = apply_notice
+        self._pending_requests: dict[str, PendingRequest] = {}
+        self._confirmations: dict[str, asyncio.Event] = {}
+        self._new_notices: list[Notice] = []
+        self._news_due = asyncio.Event()
+        self._echo_at = self._saved_at = self._connected_at = 0.0
+        self._reported_silent: frozenset[str] = frozenset()
+        control_channel.on_message = self._on_message
+        control_channel.on_connected = self._on_connected
+        control_channel.on_closing = self._on_closing
+
+    async def load(self, *, only_workers: bool = False) -> None:
+        """Reads the stored members, so that missing ones are noticed. `only_workers`: without a broker only the workers
+        of this machine can be received, and no other node is missed."""
+        data = await self._store.query(members.read_members)
+        if data is not None:
+            self.member_list.load(data)
+        if only_workers:
+            self.member_list.keep_workers()
+
+    async def run(self) -> None:
+        """Runs until cancelled, then broadcasts that this node stops."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._control_channel.run(), name="control line")
+            group.create_task(self._send_news_regularly(), name="news")
+
+    # Members
+
+    @property
+    def connected(self) -> bool:
+        """Whether the control channel is connected."""
+        return self._control_channel.connected
+
+    def state_of(self, member: Member) -> MemberState:
+        """The state of a node, as far as this node knows it."""
+        is_receiving = (
+            self._control_channel.connected
+            and asyncio.get_running_loop().time() - self._echo_at < MAX_MISSED_ECHOES * NEWS_INTERVAL_S
+        )
+        return self.member_list.state_of(member, self._clock.now(), self._connected_at if is_receiving else None)
+
+    @property
+    def silent_members(self) -> list[Member]:
+        """Nodes that send no heartbeats and did not announce their shutdown."""
+        return [item for item in self.member_list.members.values() if self.state_of(item) == "silent"]
+
+    def _log_silent(self) -> None:
+        """Logs each silent node once. Its return is logged when it sends a message."""
+        now, silent = self._clock.now(), self.silent_members
+        for item in silent:
+            if item.id not in self._reported_silent:
+                message = (
+                    "node %s does not respond and was not stopped: its deliveries wait in its store; see esb nodes"
+                )
+                log.error(message, self.member_list.display_name(item))
+        absent = {name for name, item in self.member_list.members.items() if not self.member_list.is_alive(item, now)}
+        self._reported_silent = (self._reported_silent & absent) | {item.id for item in silent}
+
+    # Heartbeats
+
+    async def _send_news_regularly(self) -> None:
+        """Sends heartbeats, and new notices at once."""
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                async with asyncio.timeout(NEWS_INTERVAL_S):
+                    await self._news_due.wait()
+            except TimeoutError:
+                pass
+            self._news_due.clear()
+            notices, self._new_notices = self._new_notices, []
+            if self._control_channel.connected:
+                await self._send_news(self._make_news(notices=notices))
+                if loop.time() - self._echo_at > ECHO_TIMEOUT_S:
+                    log.warning("the connection to the other nodes receives nothing and is opened again")
+                    self._control_channel.reconnect()
+            self._log_silent()
+            if loop.time() - self._saved_at > SAVE_INTERVAL_S:
+                self._save()
+
+    def _make_news(self, *, stopped: bool = False, requests_news: bool = False, notices: Sequence[Notice] = ()) -> News:
+        me = self.member_list.local
+        return News(VERSION, me.id, me.name, me.machine_id, me.config_hash, stopped, requests_news, notices)
+
+    async def broadcast(self, kind: str, body: bytes) -> None:
+        """Sends a message to all nodes. A node that is away does not receive it later. Raises Disconnected."""
+        await self._control_channel.broadcast(kind, body, seconds=NEWS_INTERVAL_S)
+
+    async def _send_news(self, news: News) -> None:
+        try:
+            await self._control_channel.broadcast("news", encode(news), seconds=NEWS_INTERVAL_S)
+        except Disconnected as error:
+            # All notices are sent again at the next connection.
+            log.info("a message did not reach the other nodes: %s", error)
+
+    async def _on_connected(self) -> None:
+        """Sends all notices after each connection, and asks the others for theirs."""
+        self._echo_at, self._connected_at = asyncio.get_running_loop().time(), self._clock.now()
+        await self._send_news(self._make_news(requests_news=True, notices=self.member_list.notices))
+
+    async def _on_closing(self) -> None:
+        self._save()
+        await self._send_news(self._make_news(stopped=True))
+
+    def _save(self) -> None:
+        self._saved_at = asyncio.get_running_loop().time()
+        data = self.member_list.encode()
+        self._store.write(lambda transaction: members.save_members(transaction, data)).add_done_callback(_log_unsaved)
+
+    async def _on_message(self, message: ControlMessage) -> None:
+        try:
+            match message.kind:
+                case "news":
+                    await self._on_news(decode(News, message.body), message)
+                case "question":
+                    await self._on_request(decode(Request, message.body), message)
+                case "answer" if message.about in self._pending_requests:
+                    await self._on_reply(self._pending_requests[message.about], decode(Reply, message.body), message)
+                case "go" if message.about in self._confirmations:
+                    self._confirmations[message.about].set()
+                case kind if kind in self.message_handlers:
+                    await self.message_handlers[kind](message.body)
+        except DecodeError as error:
+            log.info("an unreadable message came from another node: %s", error)
+
+    async def _on_news(self, news: News, message: ControlMessage) -> None:
+        if news.node == self.member_list.local.id:
+            self._echo_at = asyncio.get_running_loop().time()
+            return
+        changed = self.member_list.record_news(news, self._clock.now())
+        if changed:
+            log.info("node %s %s", news.name, "was stopped" if news.stopped else "is up")
+        fresh = [notice for notice in news.notices if self.member_list.apply_notice(notice)]
+        for notice in fresh:
+            if notice.scope != "node":
+                self.notice_handlers.get(notice.scope, self._apply_notice)(notice)
+        if changed or fresh:
+            self._save()
+        if news.requests_news:
+            await self._control_channel.reply(
+                message, "news", encode(self._make_news(notices=self.member_list.notices)), seconds=NEWS_INTERVAL_S
+            )
+
+    # Actions that apply to all nodes
+
+    def _publish_notice(self, notice: Notice) -> None:
+        """Records an action of this node, and sends it to the others."""
+        latest = self.member_list.with_latest_time(notice)
+        self.member_list.apply_notice(latest)
+        self._new_notices.append(latest)
+        self._news_due.set()
+        self._save()
+
+    def set_pause(
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = ""
+    ) -> asyncio.Future[None]:
+        """Stores a pause and broadcasts it."""
+        if scope in ("target", "route"):
+            self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by))
+        return self._store.set_pause(scope, name, reason=reason, until=until, by=by)
+
+    def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
+        """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
+        if scope in ("target", "route") and by != BY_TIME:
+            self._publish_notice(Notice(scope, name, self._clock.now(), False, by=by))
+        return self._store.clear_pause(scope, name, by=by)
+
+    def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
+        """Broadcasts that an action for all nodes begins (`on`) or ends. Absent nodes receive it when they
+        reconnect."""
+        self._publish_notice(Notice(scope, name, self._clock.now(), on, reason, None, by))
+
+    def forget(self, member: Member, by: str) -> None:
+        """Removes a node that will not come back from the group."""
+        self.announce("node", member.id, "removed", by)
+
+    # Requests
+
+    async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
+        """Sends a request to every other node and collects the replies for a few seconds. Without `include_workers` the
+        workers of this machine are left out."""
+        excluded_workers = "" if include_workers else self.member_list.local.machine_id
+        others = [
+            item
+            for item in self.member_list.members.values()
+            if not excluded_workers or item.machine_id != excluded_workers
+        ]
+        if not self._control_channel.connected:
+            return NodeReplies({}, self._missing(others, {}), away=True)
+        if len(content) > MAX_BODY_BYTES:
+            return NodeReplies(
+                {}, [MissingNode(item.name, "refused", None, "it is too large for the broker") for item in others]
+            )
+        now = self._clock.now()
+        replies = await self._collect_replies(
+            Request(VERSION, self.member_list.local.id, excluded_workers, method, path, content),
+            {item.id for item in others if self.member_list.is_alive(item, now)},
+        )
+        by_name = {self.member_list.name_of(node): reply for node, reply in replies.items()}
+        return NodeReplies(by_name, self._missing(others, replies), away=not self._control_channel.connected)
+
+    async def _collect_replies(self, request: Request, nodes: set[str]) -> Mapping[str, tuple[int, bytes]]:
+        if not nodes:
+            return {}
+        number = uuid4().hex
+        pending = self._pending_requests[number] = PendingRequest(changes_state=request.method != "GET")
+        try:
+            await self._control_channel.broadcast("question", encode(request), seconds=REPLY_TIMEOUT_S, about=number)
+            await pending.wait_for(lambda: nodes - pending.working, REPLY_TIMEOUT_S)
+            await pending.wait_for(lambda: pending.working, WORK_TIMEOUT_S)
+        except Disconnected as error:
+            log.info("requests to the other nodes failed: %s", error)
+        finally:
+            del self._pending_requests[number]
+        return pending.replies
+
+    def _missing(self, others: Sequence[Member], replies: Mapping[str, object]) -> Sequence[MissingNode]:
+        return [
+            MissingNode(self.member_list.display_name(item), "stopped" if item.stopped else "silent", item.last_seen_at)
+            for item in others
+            if item.id not in replies
+        ]
+
+    async def _on_reply(self, pending: PendingRequest, reply: Reply, message: ControlMessage) -> None:
+        pending.add_reply(reply)
+        if pending.changes_state and not reply.status:
+            await self._control_channel.reply(message, "go", b"", seconds=REPLY_TIMEOUT_S)
+
+    async def _wait_for_confirmation(self, message: ControlMessage) -> bool:
+        """Asks the sender to confirm that it still waits. A node that hung must not execute a request that was
+        abandoned meanwhile."""
+        confirmed = self._confirmations[message.about] = asyncio.Event()
+        try:
+            await self._control_channel.reply(
+                message, "answer", encode(Reply(VERSION, self.member_list.local.id, 0)), seconds=REPLY_TIMEOUT_S
+            )
+            async with asyncio.timeout(REPLY_TIMEOUT_S):
+                return await confirmed.wait()
+        except TimeoutError:
+            return False
+        finally:
+            del self._confirmations[message.about]
+
+    async def _on_request(self, request: Request, message: ControlMessage) -> None:
+        """Replies to another node, and reports that it is working on the request if that takes longer."""
+        me = self.member_list.local
+        if request.node == me.id or (request.machine_id and request.machine_id == me.machine_id):
+            return
+        if request.method != "GET" and not await self._wait_for_confirmation(message):
+            log.warning("a request of another node came too late and was not executed: %s", request.path)
+            return
+        work = asyncio.ensure_future(self.handle_request(request.method, request.path, request.content))
+        try:
+            done, _ = await asyncio.wait([work], timeout=PROGRESS_DELAY_S)
+            if not done:
+                await self._control_channel.reply(
+                    message, "answer", encode(Reply(VERSION, me.id, 0)), seconds=REPLY_TIMEOUT_S
+                )
+            status, body = await work
+        finally:
+            work.cancel()
+        await self._control_channel.reply(
+            message, "answer", encode(Reply(VERSION, me.id, status, body)), seconds=REPLY_TIMEOUT_S
+        )
+
+
+async def _refuse_request(method: str, path: str, content: bytes) -> tuple[int, bytes]:
+    return 503, b'{"title":"it has no control bus","status":503,"code":"C503"}'
+
+
+def _log_unsaved(done: asyncio.Future[None]) -> None:
+    """Logs that the member list could not be stored. It is stored again the next time."""
+    if not done.cancelled() and isinstance(done.exception(), EsbError):
+        log.warning("the list of nodes could not be saved: %s", describe(done.exception() or EsbError("")))

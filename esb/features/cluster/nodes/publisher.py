@@ -1,0 +1,335 @@
+"""Publishes the due deliveries of one target to the broker, in frames.
+
+Deliveries with an order key go to the partition queue of their key, which one node at a time consumes, so that they
+keep their order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from esb.engine.delivery.batch_body import batch_id
+from esb.engine.delivery.batch_collector import BatchCollector
+from esb.engine.delivery.flow_control import FlowControl, Pause
+from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.routing.log_extras import about_delivery
+from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.store import Store
+from esb.engine.store.write_retry import write_until_done
+from esb.errors import StoreError, describe
+from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
+from esb.features.cluster.rabbitmq.interfaces import Broker, Disconnected, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.topology import PartitionedQueue
+from esb.features.cluster.rabbitmq.wire_format import (
+    DELIVERIES,
+    MAX_FRAME_BYTES,
+    MAX_FRAME_DELIVERIES,
+    MAX_METADATA_BYTES,
+    DeliveryReceipt,
+    WireDelivery,
+    metadata_bytes,
+    to_wire,
+)
+from esb.features.cluster.store import broker_sent
+
+log = logging.getLogger("esb.cluster")
+
+RETRY_DELAY_S = 0.5
+"""Seconds before a frame that the broker refused is published again."""
+MAX_KEY_RUN = 32
+"""The most consecutive deliveries of one order key that are published together."""
+MAX_SINGLE_FRAMES = 8
+"""Frames with one delivery each that are published at once. If the broker dies, it is unknown which of them it
+received."""
+UNKNOWN_OUTCOME = "outcome unknown: a node may have sent it"
+
+
+class OutgoingFrame:
+    """The content of one frame for one queue. `heads` are the rows that were due; the others follow them in the order
+    of their key."""
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        self.rows: list[StoredDelivery] = []
+        self.heads: list[StoredDelivery] = []
+        self.deliveries: list[WireDelivery] = []
+        self._size = self._metadata_size = 0
+
+    @property
+    def is_full(self) -> bool:
+        return (
+            len(self.rows) >= MAX_FRAME_DELIVERIES
+            or self._size >= MAX_FRAME_BYTES
+            or self._metadata_size >= MAX_METADATA_BYTES
+        )
+
+    def add(self, row: StoredDelivery, body: bytes) -> None:
+        self.rows.append(row)
+        self.deliveries.append(to_wire(row, body))
+        self._size += len(body)
+        self._metadata_size += metadata_bytes(row)
+
+
+class Publisher:
+    """Publishes for one target. One frame per queue is in flight at a time; the next one has the deliveries that became
+    due meanwhile. `deliver_locally` takes deliveries that stay at this node, because they have more than `max_bytes`
+    bytes.
+
+    Some deliveries must not be sent twice (`needs_begin_record`). Such a delivery is published once, in a frame of its
+    own. If it is unknown whether the broker has it, it is parked for an operator, unless its outcome arrives after all.
+    """
+
+    def __init__(
+        self,
+        target: str,
+        queues: PartitionedQueue,
+        window: PrefetchWindow,
+        sent_deliveries: SentDeliveries,
+        store: Store,
+        broker: Broker,
+        flow_control: FlowControl,
+        deliver_locally: Callable[[StoredDelivery], None],
+        collector: BatchCollector | None,
+        needs_begin_record: Callable[[StoredDelivery], bool],
+        frames: FrameCipher,
+        max_bytes: int = MAX_FRAME_BYTES,
+    ) -> None:
+        self._frames = frames
+        self._max_bytes = max_bytes
+        self._target = target
+        self._window = window
+        self._sent_deliveries = sent_deliveries
+        self._store = store
+        self._broker = broker
+        self._queues = queues
+        self._flow_control = flow_control
+        self._deliver_locally = deliver_locally
+        self._collector = collector
+        self._needs_begin_record = needs_begin_record
+        self._is_idle = asyncio.Event()
+        self._is_idle.set()
+
+    def attach_lane(
+        self,
+        queues: PartitionedQueue,
+        flow_control: FlowControl,
+        deliver_locally: Callable[[StoredDelivery], None],
+        collector: BatchCollector | None,
+        needs_begin_record: Callable[[StoredDelivery], bool],
+    ) -> None:
+        """Switches to a new lane of the target, and possibly to other queues."""
+        earlier = self._flow_control
+        self._queues, self._flow_control, self._deliver_locally = queues, flow_control, deliver_locally
+        self._collector, self._needs_begin_record = collector, needs_begin_record
+        earlier.release_waiters()
+
+    def stop(self) -> None:
+        """Publishes nothing after the current frame, until `attach_lane`."""
+        self._flow_control.stop(Pause("the target is removed or off"))
+
+    async def wait_until_idle(self) -> None:
+        """Returns when the broker has confirmed or refused the current frame."""
+        await self._is_idle.wait()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await self._broker.wait_until_ready()
+            await self._flow_control.wait_until_resumed()
+            rows = (
+                self._take_similar(await self._window.next()) if self._collector is None else await self._take_batch()
+            )
+            if self._flow_control.is_paused:
+                self._requeue(rows)
+                continue
+            self._is_idle.clear()
+            frames = await self._make_frames(rows)
+            results = await asyncio.gather(*(self._send(frame) for frame in frames))
+            self._is_idle.set()
+            if not all(results):
+                await asyncio.sleep(RETRY_DELAY_S)
+
+    async def _take_batch(self) -> Sequence[StoredDelivery]:
+        """The next batch, which fills one frame. Its id is stored before it is sent, so that a repeat has the same
+        deliveries."""
+        assert self._collector is not None
+        rows, is_complete = await self._collector.collect()
+        rows, remaining = rows[:MAX_FRAME_DELIVERIES], rows[MAX_FRAME_DELIVERIES:]
+        self._requeue(remaining)
+        batch = rows[0].batch if is_complete and not remaining else batch_id([row.id for row in rows], self._target)
+        if batch != rows[0].batch:
+            try:
+                await self._store.write(
+                    lambda transaction: delivery_batches.save_batches(transaction, [(batch, [row.row for row in rows])])
+                )
+            except StoreError as error:
+                log.warning("target %s: a batch could not be saved: %s", self._target, describe(error))
+            for row in rows:
+                row.batch = batch
+        return rows
+
+    def _take_similar(self, first: StoredDelivery) -> Sequence[StoredDelivery]:
+        """Further deliveries to publish with the first one: a few if they must not be sent twice, otherwise as many as
+        a frame holds."""
+        rows, needs_begin_record = [first], self._needs_begin_record(first)
+        while len(rows) < (MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES):
+            row = self._window.next_ready()
+            if row is None:
+                break
+            if self._needs_begin_record(row) != needs_begin_record:
+                self._window.requeue(row)
+                break
+            rows.append(row)
+        return rows
+
+    def _requeue(self, rows: Sequence[StoredDelivery]) -> None:
+        for row in reversed(rows):
+            self._window.requeue(row)
+
+    async def _make_frames(self, rows: Sequence[StoredDelivery]) -> Sequence[OutgoingFrame]:
+        """Distributes the rows to frames by queue. A row that does not fit is the first of the next frame."""
+        frames: dict[tuple[str, int], OutgoingFrame] = {}
+        remaining: list[StoredDelivery] = []
+        uncertain: list[StoredDelivery] = []
+        is_single = self._collector is None and self._needs_begin_record(rows[0])
+        followers = {} if is_single else await self._read_followers(rows)
+        for row in rows:
+            if not self._window.contains(row):
+                continue
+            if row.row in self._store.erased_deliveries:
+                self._window.release(row)
+                continue
+            if (row.crashes or row.maybe_received) and self._needs_begin_record(row):
+                uncertain.append(row)
+                continue
+            queue = self._queues.queue_for(row.order_key)
+            frame = frames.setdefault((queue, row.row if is_single else 0), OutgoingFrame(queue))
+            if frame.is_full:
+                remaining.append(row)
+                continue
+            body = await self._read_body(row)
+            if body is None:
+                self._deliver_locally(row)
+                continue
+            frame.heads.append(row)
+            frame.add(row, body)
+            await self._add_followers(frame, followers.get(row.row, ()))
+        self._requeue(remaining)
+        await asyncio.gather(*map(self._park, uncertain))
+        return [load for load in frames.values() if load.rows]
+
+    async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
+        """The deliveries that may be published directly behind the first of their order key, so that a key does not
+        wait for a receipt after each one."""
+        heads = [row for row in rows if row.order_key is not None]
+        if not heads:
+            return {}
+        try:
+            followers = await self._store.query(broker_sent.read_followers, heads, MAX_KEY_RUN - 1)
+        except StoreError as error:
+            log.warning("target %s: the order of its keys cannot be read now: %s", self._target, describe(error))
+            return {}
+        return {head.row: rows for head, rows in zip(heads, followers, strict=True)}
+
+    async def _add_followers(self, frame: OutgoingFrame, rows: Sequence[StoredDelivery]) -> None:
+        for row in rows:
+            if frame.is_full or not self._window.reserve_follower(row):
+                return
+            body = await self._read_body(row)
+            if body is None:
+                self._window.release(row)
+                return
+            frame.add(row, body)
+
+    async def _read_body(self, row: StoredDelivery) -> bytes | None:
+        """The body of a row. None when the row stays at this node: it is too large, or a message here waits for the
+        reply."""
+        if row.is_request or metadata_bytes(row) > MAX_METADATA_BYTES:
+            return None
+        if row.content is not None:
+            return row.content if len(row.content) <= self._max_bytes else None
+        try:
+            return await self._store.read_body(row.body_id) if row.size <= self._max_bytes else None
+        except (StoreError, OSError):
+            return None  # the lane fails with the same error and reports it
+
+    async def _send(self, frame: OutgoingFrame) -> bool:
+        """Publishes one frame. Returns whether the broker has it; otherwise its deliveries are sent again, or
+        parked."""
+        for row in frame.rows:
+            self._sent_deliveries.mark_sent(row, frame.queue)
+        # If this process dies before the outbox has recorded the sending, they must not be sent again.
+        slots = [self._store.inflight.enter("delivery", row.row) for row in frame.rows if self._needs_begin_record(row)]
+        try:
+            await self._broker.publish(
+                frame.queue,
+                self._frames.encode_deliveries(self._store.node, self._target, frame.deliveries),
+                DELIVERIES,
+            )
+        except (Rejected, Unconfirmed, Disconnected) as error:
+            log.info(
+                "a frame of %d deliveries for %s is sent again: %s",
+                len(frame.rows),
+                self._target,
+                error,
+                extra={"target": self._target},
+            )
+            await self._restore(frame, unsure=isinstance(error, Unconfirmed))
+            self._clear_inflight(slots)
+            return False
+        self._mark_forwarded(frame, slots)
+        return True
+
+    def _mark_forwarded(self, frame: OutgoingFrame, slots: Sequence[int]) -> None:
+        """Records in the outbox that the broker has the deliveries. Until then a restart would send them again, or park
+        them."""
+
+        def on_written(done: asyncio.Future[None]) -> None:
+            if not done.cancelled():
+                self._clear_inflight(slots)
+
+        def mark(transaction: Transaction) -> None:
+            broker_sent.mark_forwarded(transaction, frame.queue, frame.heads)
+
+        write_until_done(partial(self._store.write, mark), "the list of forwarded deliveries").add_done_callback(
+            on_written
+        )
+
+    def _clear_inflight(self, slots: Sequence[int]) -> None:
+        for slot in slots:
+            self._store.inflight.leave(slot)
+
+    async def _park(self, row: StoredDelivery) -> None:
+        """Parks a delivery for an operator. An outcome that arrives later still counts."""
+        log.warning(
+            "%s of route %s is parked: %s",
+            row.id,
+            row.route,
+            UNKNOWN_OUTCOME,
+            extra=about_delivery(row, "delivery.parked"),
+        )
+        receipt = DeliveryReceipt(
+            row=row.row, uid=row.uid, attempts=row.attempts, since=row.since, state="parked", reason=UNKNOWN_OUTCOME,
+            counts=False, maybe_sent=True,
+        )  # fmt: skip
+        await write_until_done(partial(self._sent_deliveries.settle, receipt), f"the outcome of {row.id}")
+
+    async def _restore(self, frame: OutgoingFrame, *, unsure: bool) -> None:
+        heads = {row.row for row in frame.heads}
+        for row in reversed(frame.rows):
+            if not self._sent_deliveries.unmark_sent(row):
+                continue  # the broker had it after all, and its outcome has arrived
+            if unsure and self._needs_begin_record(row):
+                await self._park(row)
+            elif row.row in heads:
+                row.maybe_sent, row.is_released = row.maybe_sent or unsure, row.is_released and not unsure
+                self._window.requeue(row)
+            else:
+                self._window.release(row)
+        self._window.reschedule()

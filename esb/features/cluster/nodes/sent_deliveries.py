@@ -1,0 +1,224 @@
+"""Deliveries of this node that the broker has: their rows stay in the outbox until a receipt with the outcome
+arrives."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.model import ReplySpec, TargetSpec
+from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.routing.reply_correlation import PendingReplies, decode_reply
+from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
+from esb.engine.store.outbox.transaction import read_deliveries
+from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
+from esb.engine.store.store import Store
+from esb.errors import StoreError, describe
+from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
+from esb.features.cluster.store import broker_sent
+from esb.features.cluster.store.broker_sent import SendingState, SentRow
+
+log = logging.getLogger("esb.cluster")
+
+RETRY_DELAY_S = 1.0
+"""Seconds before a failed read or write of the store is tried again."""
+
+
+class SentDeliveries:
+    """Tracks the deliveries that the broker has. `windows` are the prefetch windows on the outbox by target; `enqueue`
+    takes rows that became due."""
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        windows: Mapping[str, PrefetchWindow],
+        targets: Mapping[str, TargetSpec],
+        pending_replies: PendingReplies,
+        replies: Mapping[str, ReplySpec],
+        enqueue: Callable[[Sequence[StoredDelivery]], None],
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._windows = windows
+        self.targets = targets
+        self._pending_replies = pending_replies
+        self._replies = replies
+        self._enqueue = enqueue
+        self._sent: dict[int, StoredDelivery] = {}
+        self._sending_numbers: dict[int, int] = {}
+        self._numbers = itertools.count(1)
+        self._settling: dict[tuple[int, DeliveryState], tuple[DeliveryReceipt, asyncio.Future[SettlementResult]]] = {}
+
+    def mark_sent(self, row: StoredDelivery, queue: str) -> None:
+        """Records that a row is on its way to the broker: a later receipt belongs to this sending."""
+        row.holder = queue
+        self._sent[row.row] = row
+        self._sending_numbers[row.row] = next(self._numbers)
+
+    def unmark_sent(self, row: StoredDelivery) -> bool:
+        """Records that the broker did not accept the row, or may not have. Returns whether its outcome is still to
+        come."""
+        self._sending_numbers.pop(row.row, None)
+        return self._sent.pop(row.row, None) is not None
+
+    async def list_in_queue(self, target: str, queue: str) -> Mapping[tuple[int, int], StoredDelivery]:
+        """The deliveries that were sent to a queue and have no receipt, by their row and the number of their sending,
+        which is 0 for an earlier run. Raises StoreError."""
+        stored = await self._store.query(broker_sent.read_forwarded, target, queue)
+        rows = {row.row: row for row in stored} | self._sent
+        return {(row.row, self._sending_numbers.get(row.row, 0)): row for row in rows.values() if row.holder == queue}
+
+    async def take_back(self, rows: Sequence[StoredDelivery]) -> None:
+        """Requeues deliveries that a node may have started. Raises StoreError."""
+        receipts = [
+            DeliveryReceipt(row.row, row.uid, row.attempts, "due", counts=False, maybe_sent=True, since=row.since)
+            for row in rows
+        ]
+        await asyncio.gather(*map(self.settle, receipts))
+
+    async def has_in_queue(self, target: str, queue: str) -> bool:
+        """Whether a delivery of this node for the target may still be in the queue, or on its way back from it."""
+        if any(row.holder == queue for row in self._sent.values()):
+            return True
+        try:
+            return await self._store.query(broker_sent.has_forwarded, target, queue)
+        except StoreError as error:
+            log.warning("whether queue %s is empty cannot be read now: %s", queue, describe(error))
+            return True
+
+    async def read_states(self, rows: Sequence[SentRow], queue: str) -> Mapping[int, SendingState]:
+        """The states of these sendings, which came from a queue. The states from an earlier run are read from the
+        store; a failed read is retried."""
+        while True:
+            known: dict[int, SendingState] = {
+                sending[0]: "open" if _last_sending(self._sent[sending[0]]) == (sending, queue) else "back"
+                for sending in rows
+                if sending[0] in self._sent
+            }
+            unknown = [sending for sending in rows if sending[0] not in known]
+            try:
+                return (
+                    {**known, **await self._store.query(broker_sent.read_sending_states, unknown)} if unknown else known
+                )
+            except StoreError as error:
+                log.warning("a frame waits: the state of its deliveries cannot be read now: %s", describe(error))
+                await asyncio.sleep(RETRY_DELAY_S)
+
+    def settle(self, receipt: DeliveryReceipt, by: str = "") -> asyncio.Future[SettlementResult]:
+        """Commits the first outcome of a sending; later ones change nothing. `by` is the other node that delivered."""
+        outcome = receipt.row, receipt.state
+        current = self._settling.get(outcome)
+        if current is not None and current[0] == receipt:
+            return current[1]  # its frame was received twice: the row may be sent again before this outcome is written
+        row = self._sent.get(receipt.row)
+        future: asyncio.Future[SettlementResult]
+        if row is None:
+            future = asyncio.ensure_future(self._settle_older(receipt, by))
+        elif _is_receipt_of(row, receipt):
+            future = self._commit(row, receipt, by)
+        else:
+            return settled_future("done")
+        self._settling[outcome] = receipt, future
+        future.add_done_callback(lambda _: self._settling.pop(outcome, None))
+        return future
+
+    async def _settle_older(self, receipt: DeliveryReceipt, by: str) -> SettlementResult:
+        """Settles a row that an earlier run sent, unless its outcome is known already."""
+        for row in await self._store.query(read_deliveries, (receipt.row,)):
+            if _is_receipt_of(row, receipt):
+                return await self._commit(row, receipt, by, late=True)
+        return SettlementResult(state="done")
+
+    def _commit(
+        self, row: StoredDelivery, receipt: DeliveryReceipt, by: str, *, late: bool = False
+    ) -> asyncio.Future[SettlementResult]:
+        row.delivered_by = by
+        spec = self.targets.get(row.target)
+        settlement = Settlement(
+            delivery=row,
+            state=receipt.state,
+            due=self._clock.now() + receipt.after if receipt.state == "due" else None,
+            reason=receipt.reason,
+            attempt=receipt.attempt if receipt.attempt is None else replace(receipt.attempt, node=by),
+            counts=receipt.counts,
+            maybe_sent=receipt.maybe_sent,
+            note=MAYBE_SENT_NOTE if receipt.state == "due" and receipt.maybe_sent else receipt.note,
+            reply=receipt.reply,
+            decides=receipt.decides,
+            when_stuck="block" if spec is None else spec.when_stuck,
+            late=late,
+            shadow_answer=receipt.shadow_answer,
+            leaves_batch=receipt.leaves_batch,
+            sent=receipt.sent,
+            response=receipt.response,
+        )
+        future = self._store.settle(settlement)
+        future.add_done_callback(lambda done: self._on_settled(row, receipt, done))
+        return future
+
+    def _on_settled(
+        self, row: StoredDelivery, receipt: DeliveryReceipt, done: asyncio.Future[SettlementResult]
+    ) -> None:
+        if done.cancelled() or done.exception() is not None:
+            return
+        settled = done.result()
+        self.unmark_sent(row)
+        window = self._windows.get(row.target)
+        if window is not None:
+            window.release(row)
+            if receipt.state == "due" or settled.is_outdated:
+                window.reschedule()
+        if settled.promoted:
+            self._enqueue(settled.promoted)
+        if self._replies:
+            reply = None if receipt.reply is None else decode_reply(receipt.reply)
+            self._pending_replies.on_outcome(self._replies, row, reply, settled.state)
+
+    async def reclaim(self, targets: Collection[str] | None = None, *, confirmed: bool = False) -> int:
+        """Makes the deliveries of these targets (None: of all) due again, and returns how many there were. `confirmed`:
+        an operator has agreed. Raises StoreError."""
+        sent_targets = {target for target, _ in await self._store.query(broker_sent.count_by_target)}
+        sent_targets |= {row.target for row in self._sent.values()}
+        count = 0
+        for target in sent_targets if targets is None else targets:
+            for row in [row for row in self._sent.values() if row.target == target]:
+                self.unmark_sent(row)
+                if target in self._windows:
+                    self._windows[target].release(row)
+            count += await self._store.reclaim(target, agreed=confirmed)
+            if target in self._windows:
+                self._windows[target].refresh()
+        if count:
+            log.warning("%d deliveries that the broker had are sent again", count)
+        return count
+
+
+def _last_sending(row: StoredDelivery) -> tuple[SentRow, str]:
+    """The last sending of a row and its queue. If the row was sent to another queue since, the earlier frame is
+    outdated."""
+    return _sending(row), row.holder
+
+
+def _is_receipt_of(row: StoredDelivery, receipt: DeliveryReceipt) -> bool:
+    """Whether a receipt belongs to this sending. A delivery that was returned without an attempt is sent again as the
+    same sending."""
+    if row.uid != receipt.uid or _sending(row) != _sending(receipt):
+        return False
+    return receipt.counts or not (receipt.due and row.due) or receipt.due == row.due
+
+
+def _sending(item: StoredDelivery | DeliveryReceipt) -> SentRow:
+    return item.row, item.attempts, item.since
+
+
+def settled_future(state: str) -> asyncio.Future[SettlementResult]:
+    """A resolved future for an outcome that changes nothing."""
+    future: asyncio.Future[SettlementResult] = asyncio.get_running_loop().create_future()
+    future.set_result(SettlementResult(state=state))
+    return future

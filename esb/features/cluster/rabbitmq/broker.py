@@ -1,0 +1,337 @@
+"""The connection to RabbitMQ over aio-pika: it reconnects, declares the queues, publishes and consumes.
+
+There are two connections, one for publishing and one for everything else. A broker that is short of memory or disk
+stops reading from a connection that publishes; on the other one it goes on to deliver and to reply.
+
+aio-pika's robust connection is not used: it keeps queues by weak reference and may come back without consumers, and its
+`publish` hangs when the connection is lost. This module records what must exist and declares it again on every new
+connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
+from typing import Any
+
+import aio_pika
+import aiormq
+from aio_pika.abc import AbstractChannel, AbstractConnection
+
+from esb.errors import StoreError, describe
+from esb.features.cluster.rabbitmq.connect import (
+    CONNECTION_ERRORS,
+    Server,
+    is_blocked,
+    is_cancelled,
+    naming_closure,
+    open_channel,
+    open_connection,
+    raise_if_cancelled,
+)
+from esb.features.cluster.rabbitmq.consumers import Consumers
+from esb.features.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
+from esb.features.cluster.rabbitmq.interfaces import (
+    Disconnected,
+    FrameHandler,
+    LostQueuesHandler,
+    ReceivedFrame,
+    Rejected,
+    Unconfirmed,
+)
+from esb.features.cluster.rabbitmq.permanent_locks import PermanentLocks
+from esb.features.cluster.rabbitmq.queues import DeclaredQueues
+from esb.features.cluster.rabbitmq.topology import Topology
+
+log = logging.getLogger("esb.cluster")
+
+CONFIRM_TIMEOUT_S = 15.0
+"""Seconds without a confirm after which it is unknown whether the broker has a frame. Time during which the broker
+reads nothing does not count."""
+BLOCKED_POLL_S = 0.5
+"""Seconds between two checks of whether the broker reads again."""
+MIN_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.2, 3.0
+"""Seconds between two attempts to connect: the first delay, and the longest."""
+CHECK_INTERVAL_S = 5.0
+"""Seconds between two checks of the queues, locks and consumers."""
+
+START_TIMEOUT_S = 5.0
+"""Seconds that a start waits for the broker to confirm that no other process runs this node's store."""
+DUPLICATE_TIMEOUT_S = 45.0
+"""Seconds after which a node that never connected gives up because another process runs a copy of its store. The broker
+may treat a lost connection of this node as open for most of this time."""
+
+
+class DuplicateNode(ConnectionError):
+    """Another process holds the lock on this node's name."""
+
+
+class RabbitMQBroker:
+    """The broker as `interfaces.Broker` describes it. `run` keeps it connected until it is cancelled; every other
+    method may be called at any time.
+
+    `on_queues_lost` is called with queues that were missing. `health` receives a component, its state and the reason.
+    """
+
+    def __init__(
+        self,
+        server: Server,
+        topology: Topology,
+        node: str,
+        queues: Sequence[str],
+        health: Callable[[str, str, str], None],
+    ) -> None:
+        self._server = server
+        self._topology = topology
+        self._node = node
+        self._queues = DeclaredQueues(topology, node, queues, health, self._report_lost)
+        self._health = health
+        self._publisher: AbstractChannel | None = None
+        self._connections: list[AbstractConnection] = []
+        self._up = asyncio.Event()
+        self._changed = asyncio.Event()
+        self._started_at: float | None = asyncio.get_running_loop().time()
+        self._has_duplicate = False
+        self._is_checked = asyncio.Event()
+        self.exclusive_locks = ExclusiveLocks(self._changed.set)
+        self.permanent_locks = PermanentLocks()
+        self._consumers = Consumers(self._queues.is_usable, health, self._changed.set)
+        self._next_host = random.randrange(max(1, len(server.hosts)))
+        self.on_queues_lost: LostQueuesHandler = _ignore_queues
+
+    # Publishing
+
+    @property
+    def lost_queue_count(self) -> int:
+        """Queues that disappeared while this node was connected."""
+        return self._queues.lost_count
+
+    @property
+    def connected(self) -> bool:
+        return self._up.is_set()
+
+    async def wait_until_ready(self) -> None:
+        await self._up.wait()
+        while await self._is_blocked():
+            await asyncio.sleep(BLOCKED_POLL_S)
+            await self._up.wait()
+
+    async def publish(self, queue: str, body: bytes, media_type: str) -> None:
+        channel = self._publisher
+        if queue in self._queues.refused:
+            raise Rejected(f"queue {queue} cannot be used: {self._queues.refused[queue]}")
+        if queue in self._queues.unchecked:
+            raise Rejected(f"queue {queue} is being created")
+        if channel is None or channel.is_closed or not self._up.is_set():
+            raise Disconnected("not connected")
+        if await self._is_blocked():
+            raise Disconnected("the broker accepts nothing now")
+        message = aio_pika.Message(body, content_type=media_type, delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
+        try:
+            await self._wait_for_confirm(channel.default_exchange.publish(message, routing_key=queue, mandatory=True))
+        except aiormq.exceptions.PublishError as error:
+            self._changed.set()
+            raise Rejected(f"no queue {queue}") from error
+        except aiormq.exceptions.DeliveryError as error:
+            raise Rejected(f"queue {queue} accepts nothing") from error
+        except TimeoutError as error:
+            raise Unconfirmed(f"no confirm within {CONFIRM_TIMEOUT_S:.0f} s") from error
+        except asyncio.CancelledError as error:
+            if is_cancelled():
+                raise
+            self._drop_publisher()
+            raise Unconfirmed("the connection was lost") from error
+        except CONNECTION_ERRORS as error:
+            self._drop_publisher()
+            raise Unconfirmed(describe(error)) from error
+
+    async def _wait_for_confirm(self, publish: Coroutine[Any, Any, Any]) -> None:
+        """Returns when the broker has confirmed the message. It keeps waiting while the broker is blocked: a recovered
+        broker accepts the unread frames even of a closed connection, so sending again would make a duplicate."""
+        left = CONFIRM_TIMEOUT_S
+        sending = asyncio.ensure_future(publish)
+        try:
+            while not (await asyncio.wait([sending], timeout=min(BLOCKED_POLL_S, left)))[0]:
+                left -= 0.0 if await self._is_blocked() else BLOCKED_POLL_S
+                if left <= 0.0:
+                    raise TimeoutError
+            with naming_closure():
+                sending.result()
+        finally:
+            sending.cancel()
+
+    async def _is_blocked(self) -> bool:
+        return bool(self._connections) and await is_blocked(self._connections[0])
+
+    # Consuming
+
+    def add_queues(self, queues: Sequence[str], *, fresh: bool = True) -> None:
+        """Declares further queues of this node soon. With `fresh=False` they may hold deliveries of this node
+        already."""
+        self._queues.add(queues, is_new=fresh)
+        self._changed.set()
+
+    def forget_queue(self, queue: str) -> None:
+        """Stops checking a queue that holds nothing of this node any more."""
+        self._queues.forget(queue)
+        self._consumers.forget_queue(queue)
+
+    def is_empty(self, queue: str) -> bool:
+        return self.connected and queue in self._queues.empty
+
+    def consume(self, queue: str, handler: FrameHandler, *, prefetch: int) -> None:
+        self._queues.recheck(queue)
+        self._consumers.consume(queue, handler, prefetch=prefetch)
+
+    async def stop(self, queue: str) -> None:
+        await self._consumers.stop(queue)
+
+    async def cancel(self, queue: str) -> None:
+        await self._consumers.cancel(queue)
+
+    async def acknowledge(self, frame: ReceivedFrame) -> None:
+        await self._consumers.acknowledge(frame)
+
+    async def discard(self, frame: ReceivedFrame) -> None:
+        await self._consumers.discard(frame)
+
+    # The supervisor
+
+    async def run(self) -> None:
+        """Connects, and reconnects after every loss, until cancelled. Raises StoreError when another process runs a
+        copy of this node's store."""
+        pause = MIN_RECONNECT_DELAY_S
+        while True:
+            try:
+                await self._open_connections()
+                raise_if_cancelled()
+                pause = MIN_RECONNECT_DELAY_S
+                await self._watch_connections()
+                raise ConnectionError("the connection was lost")
+            except asyncio.CancelledError:
+                await self._close()
+                if is_cancelled():
+                    raise
+                reason = "the connection was lost"
+            except (*CONNECTION_ERRORS, TimeoutError) as error:
+                reason = _hide(describe(error), self._server.password)
+                if isinstance(error, DuplicateNode) and self._is_duplicate_too_long():
+                    raise StoreError(str(error), code="S563") from error
+                self._has_duplicate = isinstance(error, DuplicateNode)
+            await self._close()
+            raise_if_cancelled()
+            self._health("broker", "degraded", f"{reason}: deliveries wait in the outbox")
+            if not self._has_duplicate:
+                self._is_checked.set()
+            log.warning("the broker %r is not available: %s", self._server, reason)
+            await asyncio.sleep(pause * random.uniform(0.5, 1.0))
+            pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
+
+    async def _lock_node_name(self) -> None:
+        """Makes sure, before anything else, that no other process has this node's name. It is checked at the first
+        connection only: later a lost connection of this node may still hold the name."""
+        name = self._topology.node_lock_name(self._node)
+        if not await self.exclusive_locks.acquire(name):
+            raise DuplicateNode(f"another node runs with a copy of this one's store ({self._node}): S563")
+        self.exclusive_locks.request(name)
+        self._started_at = None
+        self._is_checked.set()
+
+    async def wait_until_unique(self) -> None:
+        while not self._is_checked.is_set():
+            try:
+                async with asyncio.timeout(START_TIMEOUT_S):
+                    await self._is_checked.wait()
+            except TimeoutError:
+                if not self._has_duplicate:
+                    self._health("broker", "degraded", "no response yet: deliveries wait in the outbox")
+                    return
+
+    def _is_duplicate_too_long(self) -> bool:
+        return (
+            self._started_at is not None and asyncio.get_running_loop().time() - self._started_at > DUPLICATE_TIMEOUT_S
+        )
+
+    async def _open_connections(self) -> None:
+        publishing, consuming = await self._connect("out"), await self._connect("in")
+        self._connections = [publishing, consuming]
+        for connection in self._connections:
+            connection.close_callbacks.add(lambda *_: self._changed.set())
+        self.exclusive_locks.on_connected(consuming)
+        self.permanent_locks.on_connected(consuming)
+        if self._started_at is not None:
+            await self._lock_node_name()
+        # This channel is opened before the queues are checked: the check publishes a frame, and a broker short of
+        # memory reads nothing more from this connection after its first frame.
+        self._publisher = await open_channel(publishing, publisher_confirms=True, on_return_raises=True)
+        await self._queues.on_connected(publishing, consuming)
+        self._consumers.on_connected(consuming)
+        self._up.set()
+        await self.exclusive_locks.update()
+        await self._consumers.start_missing()
+        self._health("broker", "up", "")
+        log.info("connected to the broker %r", self._server)
+
+    async def _connect(self, name: str) -> AbstractConnection:
+        """Connects to the next host of the broker's cluster."""
+        try:
+            return await open_connection(self._server, self._next_host, f"esb {self._topology.group} {name}")
+        except BaseException:
+            self._next_host += 1
+            raise
+
+    async def _watch_connections(self) -> None:
+        """Checks queues, locks and consumers regularly, so that a queue that was deleted is declared again. Returns
+        when a connection is lost."""
+        while all(not item.is_closed for item in self._connections) and self._can_publish():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_INTERVAL_S):
+                    await self._changed.wait()
+            self._changed.clear()  # a change from here on wakes the next pass
+            if any(item.is_closed for item in self._connections) or not self._can_publish():
+                return
+            await self._queues.restore_missing(self._consumers)
+            await self.exclusive_locks.update()
+            await self._consumers.start_missing()
+            self._health("broker", *await self._health_state())
+            raise_if_cancelled()
+
+    async def _health_state(self) -> tuple[str, str]:
+        """The broker's state and its reason, while this node is connected."""
+        if await self._is_blocked():
+            return "degraded", "it accepts nothing because its memory or disk is short: deliveries wait in the outbox"
+        return "up", ""
+
+    def _can_publish(self) -> bool:
+        return self._publisher is not None and not self._publisher.is_closed
+
+    async def _report_lost(self, queues: Collection[str]) -> None:
+        await self.on_queues_lost(queues)
+
+    def _drop_publisher(self) -> None:
+        """Marks the publishing channel as unusable, so that `run` reconnects."""
+        self._up.clear()
+        self._publisher = None
+        self._changed.set()
+
+    async def _close(self) -> None:
+        self._up.clear()
+        self.exclusive_locks.on_disconnected()
+        self._publisher = None
+        self._consumers.on_disconnected()
+        connections, self._connections = self._connections, []
+        for connection in connections:
+            with suppress(*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError), naming_closure():
+                async with asyncio.timeout(2):
+                    await connection.close()
+
+
+async def _ignore_queues(queues: Any) -> None:
+    """The default for `on_queues_lost`."""
+
+
+def _hide(text: str, secret: str) -> str:
+    return text.replace(secret, "***") if secret else text

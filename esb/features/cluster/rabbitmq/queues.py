@@ -1,0 +1,165 @@
+"""The queues of the bus at the broker: declared at each connection, checked regularly, and declared again when one is
+gone."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+
+import aiormq
+from aio_pika.abc import AbstractConnection
+
+from esb.errors import StoreError, describe
+from esb.features.cluster.rabbitmq.connect import CONNECT_TIMEOUT_S, ReopenedChannel
+from esb.features.cluster.rabbitmq.consumers import Consumers
+from esb.features.cluster.rabbitmq.interfaces import LostQueuesHandler
+from esb.features.cluster.rabbitmq.queue_identity import QueueIdentity
+from esb.features.cluster.rabbitmq.topology import Topology
+
+log = logging.getLogger("esb.cluster")
+
+IDENTITY_INTERVAL_S = 60.0
+"""Seconds between two checks of whether a consumed queue is still the same. RabbitMQ 3.10 may not notify a consumer
+that its queue was deleted when the queue is declared again at once (tested)."""
+
+
+class DeclaredQueues:
+    """The queues that one node checks. `on_lost` is called with queues that were missing."""
+
+    def __init__(
+        self,
+        topology: Topology,
+        node: str,
+        queues: Sequence[str],
+        health: Callable[[str, str, str], None],
+        on_lost: LostQueuesHandler,
+    ) -> None:
+        self._topology = topology
+        self._queues = list(queues)
+        self.unchecked: set[str] = set()
+        """The queues that were not checked yet."""
+        self._health = health
+        self._on_lost = on_lost
+        self._identity = QueueIdentity(topology, node)
+        self._channel = ReopenedChannel()
+        self.refused: dict[str, str] = {}
+        """The reason for each queue that cannot be used."""
+        self.empty: set[str] = set()
+        """The queues with a consumer and no waiting frame."""
+        self.lost_count = 0
+        """The number of queues that disappeared while this node was connected."""
+        self._identity_due = 0.0
+
+    async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
+        """Declares every queue with its arguments. A queue that exists with other arguments is refused; the other
+        queues still work."""
+        self._channel = ReopenedChannel(other)
+        self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
+        await self._identity.on_connected(publishing)
+        queues = self._all()
+        missing = [queue for queue in queues if await self._count_consumers(queue) is None]
+        for queue in queues:
+            await self._declare(queue)
+        await self._resend_lost(queues, missing)
+
+    def add(self, queues: Sequence[str], *, is_new: bool) -> None:
+        """Checks these queues from now on. Missing ones are no loss when they are new. Nothing is published to a new
+        queue before it was checked: it would count as lost and be sent twice."""
+        self._queues += queues
+        if is_new:
+            self.unchecked.update(queues)
+
+    def forget(self, queue: str) -> None:
+        """Stops checking a queue."""
+        self._queues.remove(queue)
+        self.unchecked.discard(queue)
+        if self.refused.pop(queue, None) is not None:
+            self._health(f"queue.{queue}", "up", "")
+
+    def is_usable(self, queue: str) -> bool:
+        """Whether the queue exists as far as is known. The broker refuses for a while to consume a missing queue."""
+        return queue not in self.refused and queue not in self.unchecked
+
+    def recheck(self, queue: str) -> None:
+        """Checks this queue again at the next pass: this node has not watched it for a while."""
+        self._identity.recheck(queue)
+
+    async def restore_missing(self, consumers: Consumers) -> None:
+        """Declares every missing queue again, and reports the lost ones."""
+        missing: list[str] = []
+        queues = self._all()
+        for queue in queues:
+            count = await self._count_consumers(queue)
+            if count is None and queue in self.unchecked:
+                await self._declare(queue)
+            elif count is None:
+                log.error("queue %s was deleted and is created again", queue)
+                missing.append(queue)
+                await self._declare(queue)
+            if await consumers.check(queue, count):
+                self._identity.suspect(queue)
+        missing += await self._find_replaced([queue for queue in queues if queue not in missing], consumers)
+        self.lost_count += len(set(missing))
+        await self._resend_lost(queues, missing)
+
+    async def _find_replaced(self, queues: Sequence[str], consumers: Consumers) -> Sequence[str]:
+        """The queues that another node declared again while this one consumed them. Their consumers start again."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._identity_due:
+            self._identity_due = now + IDENTITY_INTERVAL_S
+            for consumer in consumers.by_queue.values():
+                if consumer.is_consuming:
+                    self._identity.suspect(consumer.queue)
+        replaced = await self._identity.check_suspects([queue for queue in queues if self.is_usable(queue)])
+        for queue in replaced:
+            log.error("queue %s was deleted and created again by another node", queue)
+            await consumers.restart(queue)
+        return replaced
+
+    async def _resend_lost(self, queues: Sequence[str], missing: Sequence[str]) -> None:
+        """Reports the missing queues and the queues that another node declared again meanwhile, so that their
+        deliveries are sent again. All of `queues` count as checked afterwards. A queue that was added meanwhile is not
+        among them and may not exist yet."""
+        unchecked = [queue for queue in queues if queue in self.unchecked]
+        existing = [queue for queue in queues if queue not in {*self.refused, *missing, *unchecked}]
+        lost = [*missing, *await self._identity.find_replaced(existing)]
+        if lost:
+            try:
+                await self._on_lost(lost)
+            except StoreError as error:
+                # These queues stay unbound, so that the next connection detects them as replaced.
+                raise ConnectionError(
+                    f"deliveries that the broker has lost cannot be sent again now: {describe(error)}"
+                ) from error
+        checked = [queue for queue in (*lost, *unchecked) if queue not in self.refused]
+        await self._identity.remember(checked, await self._channel.get())
+        self.unchecked.difference_update(queues)
+
+    def _all(self) -> list[str]:
+        return [self._topology.dead_frame_queue, *self._queues]
+
+    async def _count_consumers(self, queue: str) -> int | None:
+        """The number of consumers of a queue; None when the queue is missing."""
+        channel = await self._channel.get()
+        try:
+            declared = await channel.declare_queue(queue, durable=True, passive=True, timeout=CONNECT_TIMEOUT_S)
+        except aiormq.exceptions.ChannelNotFoundEntity:
+            self.empty.discard(queue)
+            return None
+        found = declared.declaration_result
+        (self.empty.add if found.consumer_count and not found.message_count else self.empty.discard)(queue)
+        return found.consumer_count or 0
+
+    async def _declare(self, queue: str) -> None:
+        channel = await self._channel.get()
+        try:
+            await channel.declare_queue(
+                queue, durable=True, arguments=self._topology.queue_arguments(queue), timeout=CONNECT_TIMEOUT_S
+            )
+            if self.refused.pop(queue, None) is not None:
+                self._health(f"queue.{queue}", "up", "")
+        except aiormq.exceptions.ChannelClosed as error:
+            self.refused[queue] = describe(error)
+            self._health(f"queue.{queue}", "down", self.refused[queue])
+            log.error("queue %s cannot be used: %s", queue, self.refused[queue])

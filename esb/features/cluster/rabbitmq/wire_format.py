@@ -1,0 +1,201 @@
+"""The wire format between nodes, version 1: MessagePack arrays, many deliveries (or receipts) of one queue in a frame.
+
+A frame of deliveries is `[version, node, target, [delivery, ...]]`, one of receipts `[version, node, [receipt, ...]]`.
+A later version adds fields at the end of an array. An older frame is read with the defaults of those fields, a newer
+one is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.records import AttemptRecord, DeliveryState, MessageOrigin, ShadowAnswer, StoredDelivery
+from esb.errors import DecodeError
+
+VERSION = 1
+DELIVERIES = "application/vnd.esb.deliveries+msgpack"
+RECEIPTS = "application/vnd.esb.receipts+msgpack"
+MAX_FRAME_DELIVERIES = 256
+"""Deliveries of one frame."""
+MAX_FRAME_BYTES = 1 << 20
+"""Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
+node."""
+MAX_METADATA_BYTES = 2 << 20
+"""Approximate size of all headers, values and keys of one frame."""
+MAX_ANSWER_BYTES = 8 << 20
+"""Largest response of a target that is sent to another node. RabbitMQ 4 refuses messages over 16 MiB and closes the
+channel."""
+
+
+class WireDelivery(Struct, frozen=True, array_like=True):
+    """One delivery on the wire: its row at the origin node, and everything that a lane needs. Times are seconds since
+    the epoch."""
+
+    row: int
+    uid: str
+    nr: int
+    round: int
+    route: str
+    made: MessageOrigin
+    accepted_at: float
+    since: float
+    attempts: int
+    maybe_sent: bool
+    expires: float | None
+    headers: Mapping[str, str]
+    values: Mapping[str, str]
+    media: str
+    head: int
+    body: bytes
+    order_key: str | None = None
+    batch: str = ""
+    is_released: bool = False
+    due: float = 0.0
+
+
+class DeliveryFrame(Struct, frozen=True, array_like=True):
+    """Deliveries for one target from one origin node, whose outbox keeps them until the receipts arrive."""
+
+    version: int
+    node: str
+    target: str
+    deliveries: Sequence[WireDelivery]
+
+
+class DeliveryReceipt(Struct, frozen=True, array_like=True):
+    """The outcome of one delivery. Its state "due" asks for another sending. An outcome of an older sending
+    is ignored."""
+
+    row: int
+    uid: str
+    attempts: int
+    """Identifies the sending that the outcome belongs to."""
+    state: DeliveryState
+    after: float = 0.0
+    """With the state "due": the seconds until the next sending."""
+    reason: str = ""
+    counts: bool = True
+    """False when nothing was attempted."""
+    maybe_sent: bool = False
+    note: str = ""
+    reply: bytes | None = None
+    decides: bool = True
+    attempt: AttemptRecord | None = None
+    since: float = 0.0
+    """The time at which an operator released the delivery; attempts count from then."""
+    shadow_answer: ShadowAnswer | None = None
+    leaves_batch: bool = False
+    due: float = 0.0
+    """Identifies which of several sendings without an attempt this was; 0 when unknown."""
+    sent: bytes | None = None
+    response: bytes | None = None
+
+
+class ReceiptFrame(Struct, frozen=True, array_like=True):
+    """Receipts for one node, from the node that delivered."""
+
+    version: int
+    node: str
+    receipts: Sequence[DeliveryReceipt]
+
+
+F = TypeVar("F", DeliveryFrame, ReceiptFrame)
+
+_encode = msgspec.msgpack.Encoder(enc_hook=str).encode
+_decode_deliveries = msgspec.msgpack.Decoder(DeliveryFrame).decode
+_decode_receipts = msgspec.msgpack.Decoder(ReceiptFrame).decode
+
+
+def metadata_bytes(row: StoredDelivery) -> int:
+    """The size of a delivery's fields whose length depends on the sender, without the body."""
+    return len(_encode((row.headers, row.values, row.order_key, row.media)))
+
+
+def to_wire(row: StoredDelivery, body: bytes) -> WireDelivery:
+    """The delivery as it is sent to the broker."""
+    return WireDelivery(
+        row=row.row,
+        uid=row.uid,
+        nr=row.nr,
+        round=row.round,
+        route=row.route,
+        made=row.made,
+        accepted_at=row.accepted_at,
+        since=row.since,
+        attempts=row.attempts,
+        maybe_sent=row.maybe_sent,
+        expires=row.expires,
+        headers=row.headers,
+        values=row.values,
+        media=row.media,
+        head=row.head,
+        body=body,
+        order_key=row.order_key,
+        batch=row.batch,
+        is_released=row.is_released,
+        due=row.due,
+    )
+
+
+def from_wire(item: WireDelivery, target: str, number: int) -> StoredDelivery:
+    """The delivery as a lane of the receiving node gets it. `number` takes the place of its row."""
+    return StoredDelivery(
+        row=number,
+        message=0,
+        uid=item.uid,
+        route=item.route,
+        target=target,
+        nr=item.nr,
+        round=item.round,
+        made=item.made,
+        accepted_at=item.accepted_at,
+        due=0.0,
+        order_key=item.order_key,
+        attempts=item.attempts,
+        crashes=0,
+        maybe_sent=item.maybe_sent,
+        expires=item.expires,
+        headers=item.headers,
+        values=item.values,
+        media=item.media,
+        size=len(item.body),
+        head=item.head,
+        content=item.body,
+        since=item.since,
+        batch=item.batch,
+        is_released=item.is_released,
+    )
+
+
+def encode_deliveries(node: str, target: str, deliveries: Sequence[WireDelivery]) -> bytes:
+    """A frame of deliveries as bytes."""
+    return _encode(DeliveryFrame(VERSION, node, target, deliveries))
+
+
+def decode_deliveries(data: bytes) -> DeliveryFrame:
+    """Decodes a frame of deliveries. Raises DecodeError for other content and for a newer version."""
+    return _decode(_decode_deliveries, data, "deliveries")
+
+
+def encode_receipts(node: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
+    """A frame of receipts as bytes."""
+    return _encode(ReceiptFrame(VERSION, node, receipts))
+
+
+def decode_receipts(data: bytes) -> ReceiptFrame:
+    """Decodes a frame of receipts. Raises DecodeError for other content and for a newer version."""
+    return _decode(_decode_receipts, data, "receipts")
+
+
+def _decode(decode: Callable[[bytes], F], data: bytes, content: str) -> F:
+    try:
+        frame = decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise DecodeError(f"not a frame of {content}: {error}", code="M297") from error
+    if frame.version > VERSION:
+        raise DecodeError(f"a frame of {content} of version {frame.version}: this esb reads {VERSION}", code="M297")
+    return frame

@@ -1,0 +1,106 @@
+"""Idempotency keys of a group: which node owns a key, and which messages wait to learn whether theirs is new."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
+
+from esb.engine.store.encryption.key_names import open_tail, stored_name
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.transaction import Transaction
+
+KEY_PENDING, KEY_OWNED = "key", "plan"
+"""Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
+KEY_DUPLICATE, KEY_CONFLICT = "taken:", "conflict:"
+"""Stages of a message whose key another node owns (its name follows): with the same body, or with another one."""
+
+# CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
+_PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
+AND {IS_KEY} AND l.scope >= 'once:' AND l.scope < 'once;'
+WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id LIMIT ?"""
+_READ_OWNER = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
+_SAVE_OWNER = "INSERT OR REPLACE INTO keyring (scope, key, node, sha256, expires) VALUES (?, ?, ?, ?, ?)"
+_WAITING = f"""SELECT m.id, l.sha256 FROM ledger l JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?
+AND m.stage = '{KEY_PENDING}'"""
+_EXPIRED = f"""stage <> '' AND stage = '{KEY_PENDING}' AND NOT EXISTS (SELECT 1 FROM ledger l
+WHERE l.message = message.uid AND {IS_KEY}
+AND l.scope >= 'once:' AND l.scope < 'once;')"""
+
+
+class ClusterKey(Struct, frozen=True, array_like=True):
+    """An idempotency key with the node that brings or owns it. `sha256` is the hash of the body it came with, `expires`
+    in seconds since the epoch."""
+
+    scope: str
+    key: str
+    node: str
+    sha256: bytes
+    expires: float
+
+
+def read_pending(db: sqlite3.Connection, node: str, limit: int, excluded: Collection[int]) -> dict[int, ClusterKey]:
+    """The keys of messages that wait for the group's decision, by the message's row."""
+    found = db.execute(_PENDING, (limit + len(excluded),)).fetchall()
+    return {
+        row: ClusterKey(open_tail(cipher_of(db), scope), key, node, sha256, expires)
+        for scope, key, sha256, expires, row in found
+        if row not in excluded
+    }
+
+
+def claim_keys(transaction: Transaction, keys: Sequence[ClusterKey]) -> list[ClusterKey]:
+    """Gives each key to the node that brought it first, as long as the key lives; returns the keys with their
+    owners."""
+    return [_claim_key(transaction, item) for item in keys]
+
+
+def _claim_key(transaction: Transaction, item: ClusterKey) -> ClusterKey:
+    name = stored_name(transaction.db, (item.scope, item.key), "keyring")
+    found = transaction.db.execute(_READ_OWNER, name).fetchone()
+    if found is not None and found[2] > transaction.now:
+        return ClusterKey(item.scope, item.key, *found)
+    transaction.db.execute(_SAVE_OWNER, (*name, item.node, item.sha256, item.expires))
+    return item
+
+
+def save_owners(transaction: Transaction, keys: Sequence[tuple[ClusterKey, str]], node: str) -> int:
+    """Saves the owners of keys, each with the name of its node, so that any node can answer. Messages of this node that
+    waited for them go on or become duplicates; returns how many."""
+    db, count = transaction.db, 0
+    for item, name in keys:
+        key = item.scope, item.key
+        db.execute(_SAVE_OWNER, (*stored_name(db, key, "keyring"), item.node, item.sha256, item.expires))
+        for row, sha256 in db.execute(_WAITING, stored_name(db, key)).fetchall():
+            other = f"{KEY_DUPLICATE if sha256 == item.sha256 else KEY_CONFLICT}{name}"
+            stage = KEY_OWNED if item.node == node else other
+            transaction.db.execute("UPDATE message SET stage = ? WHERE id = ?", (stage, row))
+            count += 1
+    return count
+
+
+def has_expired(db: sqlite3.Connection) -> bool:
+    """Whether messages wait for keys that have expired here, or belong to a later message."""
+    return db.execute(f"SELECT 1 FROM message WHERE {_EXPIRED} LIMIT 1").fetchone() is not None
+
+
+def release_expired(transaction: Transaction) -> int:
+    """Lets messages go on whose keys have expired: they repeat nothing any more. Returns how many."""
+    return transaction.db.execute(f"UPDATE message SET stage = '{KEY_OWNED}' WHERE {_EXPIRED}").rowcount
+
+
+def release_all(transaction: Transaction) -> int:
+    """Lets all waiting messages go on: without a group no other node can own a key. Returns how many."""
+    return transaction.db.execute(
+        f"UPDATE message SET stage = '{KEY_OWNED}' WHERE stage <> '' AND stage = '{KEY_PENDING}'"
+    ).rowcount
+
+
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes keys that have expired, `limit` at most; returns how many."""
+    return transaction.db.execute(
+        "DELETE FROM keyring WHERE (scope, key) IN (SELECT scope, key FROM keyring WHERE expires <= ? LIMIT ?)",
+        (transaction.now, limit),
+    ).rowcount

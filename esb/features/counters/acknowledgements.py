@@ -1,0 +1,95 @@
+"""Endpoints that list and close the interchanges which are refused or not acknowledged, and their problems."""
+
+from __future__ import annotations
+
+from typing import Final, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
+from esb.admin.request_types import CloseAcksRequest, Limited
+from esb.admin.serializers import ProblemJson, WithNext, format_time
+from esb.admin.store.dead_letters import log_action
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.counters import awaited
+from esb.features.counters.awaited import Entry
+from esb.redaction import printable
+
+MAX_PROBLEMS: Final = 20
+"""Interchanges that the status names. It counts the older ones."""
+
+
+class AwaitedJson(TypedDict):
+    id: str
+    title: str
+    target: str
+    messages: list[str]
+    sent: str
+    due: str | None
+    state: str
+    reason: str
+
+
+class AwaitedList(WithNext):
+    acks: list[AwaitedJson]
+
+
+class AcksClosed(WithNext):
+    closed: int
+
+
+async def list_acknowledgements(control: ControlBus, request: Limited) -> AwaitedList:
+    """The refused interchanges, then the waiting ones by their deadline."""
+    found = await control.query(awaited.read_open, control.current_time, parse_limit(request, 100))
+    rows: list[AwaitedJson] = [
+        {
+            "id": item.id, "title": item.title, "target": item.target, "messages": item.messages.split(),
+            "sent": format_time(item.sent), "due": None if item.due is None else format_time(item.due),
+            "state": item.state, "reason": item.reason,
+        }
+        for item in found
+    ]  # fmt: skip
+    return {"acks": rows, "next": f"esb trace {rows[0]['messages'][0]}" if rows else ""}
+
+
+async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest) -> AcksClosed:
+    """Ends problems, or a wait. Raises NotFound when this store has none of them."""
+    ids, target, action = request.get("ids", []), request.get("target"), parse_action(request, "close")
+    if not ids and target is None:
+        raise BadRequest("name the ids that esb acks shows, or a target")
+
+    def close(transaction: Transaction) -> int:
+        titles = awaited.close(transaction, ids, target)
+        for title in titles:
+            log_action(transaction, action, title)
+        return len(titles)
+
+    count = await control.access.commit(close)
+    if not count:
+        raise NotFound("no such interchange is open: see esb acks")
+    return {"closed": count, "next": "esb acks"}
+
+
+async def acknowledgement_problems(control: ControlBus) -> list[ProblemJson]:
+    """A problem for each of the newest refused or overdue interchanges, and one for the rest."""
+    found, total = await control.query(awaited.read_problems, control.current_time, MAX_PROBLEMS)
+    problems = [_problem(item) for item in found]
+    if total > len(found):
+        title = f"Older interchanges that are refused or not acknowledged: {total - len(found)}"
+        problems.append(
+            {"component": "acks", "state": "degraded", "reason": "see esb acks", "title": title, "command": "esb acks"}
+        )
+    return problems
+
+
+def _problem(item: Entry) -> ProblemJson:
+    first, *others = item.messages.split()
+    messages = f"message {first}" + (f" and {len(others)} more" if others else "")
+    what = "is refused" if item.state == "refused" else "is not acknowledged in time"
+    reason = item.reason or f"the acknowledgement was due at {format_time(item.due or 0.0)}"
+    return {
+        "component": f"ack.{item.target}.{item.id}",
+        "state": "degraded",
+        "reason": printable(reason),
+        "title": printable(f"{item.title[:1].upper()}{item.title[1:]} ({messages}) {what}"),
+        "command": "esb acks",
+    }

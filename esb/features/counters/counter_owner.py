@@ -1,0 +1,120 @@
+"""Reaches the one store of a bus that owns all counters: this one, another worker's or another node's.
+
+The owner does not change while its store exists. While it is away, deliveries that need it wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, Protocol
+
+from msgspec import Struct
+
+from esb.engine.delivery.sender import NotAttempted
+from esb.engine.store.store import Store
+from esb.errors import EsbError
+from esb.features.counters.numbers import WAITING_CODE
+from esb.features.counters.requests import CounterReply, CounterRequest, Failed, serve
+from esb.features.workers.retired_stores import find_counter_store
+from esb.features.workers.worker_group import WorkerGroup
+
+REQUEST_TIMEOUT_S: Final = 10.0
+CHECK_INTERVAL_S: Final = 2.0
+"""Seconds between two requests without effect to an absent owner."""
+
+
+class CounterOwner(Protocol):
+    """The way to the owner. Its methods raise EsbError while the owner is unknown or away."""
+
+    async def is_here(self) -> bool:
+        """Whether the store of this process is the owner."""
+
+    async def request(self, request: CounterRequest, /) -> CounterReply:
+        """Returns the reply when its transaction is on the disk of the owner."""
+
+    async def run(self) -> None:
+        """Does the work between requests, until cancelled."""
+
+
+class LocalOwner:
+    """The only store of a bus without workers and broker."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def is_here(self) -> bool:
+        return True
+
+    async def request(self, request: CounterRequest) -> CounterReply:
+        return await self._store.write(partial(serve, request=request))
+
+    async def run(self) -> None:
+        """Returns at once."""
+
+
+class CounterCall(Struct, frozen=True, tag="counters"):
+    """A request to the worker that owns the counters."""
+
+    request: CounterRequest
+
+
+class WorkerOwner:
+    """The worker whose store has the counters already, else the first one."""
+
+    def __init__(self, store: Store, workers: WorkerGroup) -> None:
+        self._local = LocalOwner(store)
+        self._workers = workers
+        self._number: int | None = None
+
+    async def is_here(self) -> bool:
+        return await self._find() == self._workers.number
+
+    async def request(self, request: CounterRequest) -> CounterReply:
+        if await self.is_here():
+            return await self._local.request(request)
+        return await self._workers.request(await self._find(), CounterCall(request), CounterReply)
+
+    async def run(self) -> None:
+        """Returns at once."""
+
+    async def _find(self) -> int:
+        if self._number is None:
+            self._number = await asyncio.to_thread(find_counter_store, self._workers.folder)
+        return self._number
+
+
+class CounterClient:
+    """Asks the owner, and reports its absence as the health of the component `counters`."""
+
+    def __init__(self, owner: CounterOwner, health: Callable[[str, str, str], None]) -> None:
+        self.owner = owner
+        self._health = health
+        self._is_away = asyncio.Event()
+
+    async def run(self) -> None:
+        """Asks an absent owner again, until cancelled: the delivery that noticed it may be retried at another node."""
+        while True:
+            await self._is_away.wait()
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            with suppress(NotAttempted):
+                await self.ask(Failed(tickets=()))
+
+    async def ask(self, request: CounterRequest) -> CounterReply:
+        """Raises NotAttempted when the sender has to wait: that never makes a dead letter."""
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                reply = await self.owner.request(request)
+        except (EsbError, TimeoutError) as error:
+            reason = str(error) or "their owner does not respond"
+            self._is_away.set()
+            self._health("counters", "degraded", f"deliveries wait for them: {reason}")
+            raise NotAttempted(f"{WAITING_CODE} the counters are not available: {reason}", code=WAITING_CODE) from error
+        if self._is_away.is_set():
+            self._is_away.clear()
+            self._health("counters", "up", "")
+        if reply.refusal:
+            raise NotAttempted(f"{WAITING_CODE} {reply.refusal}", code=WAITING_CODE)
+        return reply

@@ -1,0 +1,183 @@
+"""Inserts control numbers into a delivery just before it is sent, and announces the acknowledgements that it waits
+for. So planning uses up no number, and the numbers ascend in the order of sending."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from hashlib import sha256
+from typing import TypeVar
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from esb.config.model import TargetSpec
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
+from esb.errors import DecodeError, DeliveryError, MaybeSent, Rejected, Unavailable
+from esb.features.counters.awaited import Sending
+from esb.features.counters.requests import Count, Expect, Failed, make_ticket
+from esb.message.message import Delivery
+from esb.plugin.interfaces import Receipt
+from esb.plugin.numbering import Numbering
+
+log = logging.getLogger("esb.delivery")
+T = TypeVar("T")
+Result = Receipt | Exception | None
+
+MAX_NOTED_NUMBERS = 4
+"""Numbers that the note of a delivery names."""
+
+
+class Prepared:
+    """A delivery with its numbers. `tickets` name them at the owner of the counters."""
+
+    def __init__(self, delivery: Delivery, tickets: Sequence[bytes] = (), note: str = "") -> None:
+        self.delivery = delivery
+        self.tickets = tickets
+        self.note = note
+        self.sending: Sending | None = None
+
+    def noted(self, receipt: Receipt | None) -> Receipt | None:
+        """The receipt with the numbers in its note: the stored body does not have them."""
+        if not self.note:
+            return receipt
+        receipt = receipt or Receipt()
+        return replace(receipt, note="; ".join(filter(None, (self.note, receipt.note))))
+
+
+class Numberer:
+    """Numbers the deliveries of one target."""
+
+    def __init__(self, spec: TargetSpec, services: BusServices) -> None:
+        self._formats = services.numberings
+        self._within_s = None if spec.acknowledged_within is None else float(spec.acknowledged_within)
+        self._ask = services.ask_counters
+        self._has_warned = False
+
+    def applies_to(self, media_type: str) -> bool:
+        """Whether a delivery can lack numbers, or can wait for an acknowledgement."""
+        return media_type in self._formats or self._within_s is not None
+
+    async def send(
+        self,
+        delivery: Delivery,
+        rows: Sequence[StoredDelivery],
+        deliver: Callable[[Delivery], Awaitable[Receipt | None]],
+    ) -> Receipt | None:
+        """Sends the delivery that is made of these rows, with its numbers."""
+        prepared = await self._prepare(delivery, rows)
+        try:
+            return prepared.noted(await deliver(prepared.delivery))
+        except DeliveryError as error:
+            await self._report_failure(prepared, error)
+            raise
+
+    async def send_many(
+        self,
+        deliveries: Sequence[Delivery],
+        rows: Sequence[StoredDelivery],
+        deliver: Callable[[Sequence[Delivery]], Awaitable[Sequence[Result]]],
+    ) -> Sequence[Result]:
+        """Sends several deliveries in one call, each with its own numbers."""
+        prepared = [await self._prepare(item, (row,)) for item, row in zip(deliveries, rows, strict=True)]
+        try:
+            results = await deliver([item.delivery for item in prepared])
+        except DeliveryError as error:
+            for item in prepared:
+                await self._report_failure(item, error)
+            raise
+        outcomes = list(zip(prepared, results, strict=True))
+        for item, result in outcomes:
+            if isinstance(result, Exception):
+                await self._report_failure(item, result)
+        return [result if isinstance(result, Exception) else item.noted(result) for item, result in outcomes]
+
+    async def _prepare(self, delivery: Delivery, rows: Sequence[StoredDelivery]) -> Prepared:
+        """Gets the numbers and announces the delivery. Test messages and copies keep their marks. Raises Unavailable
+        while the counters cannot be used, and Rejected for a body that cannot be read."""
+        if delivery.probe:
+            return Prepared(delivery)
+        if all(row.made == "tap" for row in rows):
+            return Prepared(delivery, note=await self._describe_copy(delivery))
+        # The time is part of it, because a message gets the id of an earlier one when their `once` key has expired.
+        identity = [(row.uid, row.accepted_at, row.nr, row.round) for row in rows]
+        ticket, numbering = make_ticket(identity, delivery.target), self._formats.get(delivery.media_type)
+        try:
+            prepared = Prepared(delivery)
+            if numbering is not None and await _contains(delivery, numbering.mark):
+                prepared = await self._insert_numbers(delivery, numbering, ticket, identity)
+            if self._within_s is not None:
+                prepared.sending = await self._announce(prepared.delivery, rows, ticket, self._within_s)
+        except DecodeError as error:
+            raise Rejected(f"its control numbers cannot be read: {error}", code="D801") from error
+        return prepared
+
+    async def _describe_copy(self, delivery: Delivery) -> str:
+        """The note for a copy that has the mark. The first such copy is logged."""
+        numbering = self._formats.get(delivery.media_type)
+        if numbering is None or not await _contains(delivery, numbering.mark):
+            return ""
+        mark = numbering.mark.decode()
+        if not self._has_warned:
+            self._has_warned = True
+            hint = "to give it the numbers, name it in the to of the route"
+            log.warning("%s gets copies with %s in place of their control numbers; %s", delivery.target, mark, hint)
+        return f"a copy: {mark} in place of its numbers"
+
+    async def _insert_numbers(
+        self, delivery: Delivery, numbering: Numbering, ticket: bytes, identity: object
+    ) -> Prepared:
+        """The second ticket gives the same numbers to all targets that get the same bytes of a message."""
+        body = await delivery.body()
+        counters = await _run(numbering.counters, body)
+        if not counters:
+            return Prepared(delivery)
+        tickets = [ticket, make_ticket(identity, sha256(body).digest())]
+        numbers = (await self._ask(Count(tickets, counters))).numbers
+        content = await _run(lambda data: numbering.insert(data, numbers), body)
+        note = ", ".join(
+            f"{name} {number}" for name, number in zip(counters[:MAX_NOTED_NUMBERS], numbers, strict=False)
+        )
+        numbered = replace(delivery, content=content, size=len(content), load=None, stream=None)
+        return Prepared(numbered, tickets, f"numbers: {note}{', ...' if len(numbers) > MAX_NOTED_NUMBERS else ''}")
+
+    async def _announce(
+        self, delivery: Delivery, rows: Sequence[StoredDelivery], ticket: bytes, within_s: float
+    ) -> Sending | None:
+        """Tries every format, because a file that is only passed on has no known media type."""
+        body = await delivery.body()
+        parts = [part for numbering in self._formats.values() for part in await _run(numbering.awaited, body)]
+        if not parts:
+            return None
+        sending = Sending(
+            ticket=ticket, attempt=uuid4().hex, target=delivery.target, messages=[row.uid for row in rows],
+            within_s=within_s, parts=parts,
+        )  # fmt: skip
+        await self._ask(Expect(sending))
+        return sending
+
+    async def _report_failure(self, prepared: Prepared, error: BaseException) -> None:
+        """Reports a failed attempt. Without this report the acknowledgement becomes overdue, which is true as well."""
+        if not prepared.tickets and prepared.sending is None:
+            return
+        is_unsent = isinstance(error, DeliveryError) and not isinstance(error, MaybeSent)
+        try:
+            await self._ask(Failed(prepared.tickets, prepared.sending if is_unsent else None))
+        except Unavailable as reason:
+            log.info("the failure of %s was not reported to the counters: %s", prepared.delivery.id, reason)
+
+
+async def _contains(delivery: Delivery, mark: bytes) -> bool:
+    """Searches in chunks: a large file that is only passed on must not be loaded."""
+    is_found, tail = False, b""
+    async for chunk in delivery.chunks():
+        is_found = is_found or mark in tail + chunk
+        tail = chunk[-len(mark) :]
+    return is_found
+
+
+async def _run(call: Callable[[bytes], T], body: bytes) -> T:
+    return call(body) if len(body) <= MAX_INLINE_BYTES else await asyncio.to_thread(call, body)

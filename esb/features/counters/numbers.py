@@ -1,0 +1,169 @@
+"""The counters, and the numbers that they have given. A ticket names one use, so that a repeat gets the same
+numbers."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+MAX_NUMBER: Final = 999_999_999
+"""The number after which a counter begins again at 1."""
+MAX_NAME_CHARS: Final = 200
+WAITING_CODE: Final = "D800"
+"""The code with which the reason of a delivery begins while it waits for the counters."""
+TICKET_LIFETIME_S: Final = 90 * 86400.0
+FAILED_LIFETIME_S: Final = 400 * 86400.0
+"""The lifetime after a failed attempt: a dead letter may be released much later."""
+
+_OWNER, _DOUBT = ("counters", "owner"), ("counters", "doubt")
+_NEXT = f"""INSERT INTO counter (name, last, at) VALUES (?, 1, ?)
+ON CONFLICT DO UPDATE SET last = last % {MAX_NUMBER} + 1, at = excluded.at RETURNING last"""
+_SAVE_TICKET = """INSERT INTO counted (ticket, numbers, expires) VALUES (?, ?, ?)
+ON CONFLICT DO UPDATE SET numbers = excluded.numbers, expires = max(expires, excluded.expires)"""
+_RAISE = """INSERT INTO counter (name, last, at) VALUES (?, ?, ?)
+ON CONFLICT DO UPDATE SET last = excluded.last, at = excluded.at WHERE excluded.last > last"""
+_RETRY = f"""UPDATE delivery INDEXED BY delivery_due SET due = :now
+WHERE state = 'due' AND due IS NOT NULL AND due > :now AND {opened("error")} LIKE :reason RETURNING target"""
+_decode = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
+
+
+class Counter(Struct, frozen=True):
+    """A counter. `at` is the time of its last change. While `doubt` has a reason, it gives no new number."""
+
+    name: str
+    last: int
+    at: float
+    doubt: str
+
+    @property
+    def next(self) -> int:
+        """The number that it gives next."""
+        return self.last % MAX_NUMBER + 1
+
+
+def read_owner(db: sqlite3.Connection) -> str:
+    """The id of the store that owns the counters, as far as this one knows; "" when none was used."""
+    return (cursor_table.read(db, *_OWNER) or b"").decode()
+
+
+def is_owner(db: sqlite3.Connection) -> bool:
+    """Whether this store owns the counters."""
+    return bool(read_owner(db) == db.execute("SELECT id FROM node").fetchone()[0])
+
+
+def save_owner(transaction: Transaction, node: str) -> None:
+    """Records that another store owns the counters, and deletes those of this one."""
+    cursor_table.save(transaction.db, *_OWNER, node.encode())
+    transaction.db.execute("DELETE FROM counter")
+
+
+def take_over(transaction: Transaction, *, had_owner: bool = False) -> None:
+    """Makes this store the owner. The counters are uncertain if this store knows another owner, or with `had_owner`."""
+    db = transaction.db
+    node, known = db.execute("SELECT id FROM node").fetchone()[0], read_owner(db)
+    if known != node:
+        cursor_table.save(db, *_OWNER, node.encode())
+        if had_owner or known:
+            cast_doubt(transaction, "another node had them, and its numbers are not known here")
+
+
+def cast_doubt(transaction: Transaction, reason: str) -> None:
+    """Stops all counters, also those that this store does not know, until an operator sets or confirms them."""
+    cursor_table.save(transaction.db, *_DOUBT, reason.encode())
+    transaction.db.execute("UPDATE counter SET confirmed = 0")
+
+
+def confirm_all(transaction: Transaction) -> None:
+    """Lets all counters continue as they are."""
+    cursor_table.delete(transaction.db, *_DOUBT)
+
+
+def retry_waiting(transaction: Transaction) -> set[str]:
+    """Makes the deliveries due that were put off because of the counters; returns their targets."""
+    rows = transaction.db.execute(_RETRY, {"now": transaction.now, "reason": f"{WAITING_CODE} %"})
+    return {target for (target,) in rows}
+
+
+def read_doubt(db: sqlite3.Connection) -> str:
+    """The reason why the counters are uncertain; "" when they are not."""
+    return (cursor_table.read(db, *_DOUBT) or b"").decode()
+
+
+def read_counters(db: sqlite3.Connection, name: str | None = None) -> list[Counter]:
+    """All counters by name, or the one with this name."""
+    doubt, given = read_doubt(db), () if name is None else (index_of(db, name),)
+    rows = db.execute(f"SELECT * FROM counter {'WHERE name = ?' if given else ''} ORDER BY {opened('name')}", given)
+    return [Counter(found, last, at, "" if confirmed else doubt) for found, last, at, confirmed in rows]
+
+
+def read_stopped(db: sqlite3.Connection) -> list[Counter]:
+    """The counters that wait for an operator."""
+    return [item for item in read_counters(db) if item.doubt] if read_doubt(db) else []
+
+
+def set_next(transaction: Transaction, name: str, number: int) -> None:
+    """Sets the next number of a counter, which may be new."""
+    transaction.db.execute("INSERT OR REPLACE INTO counter VALUES (?, ?, ?, 1)", (name, number - 1, transaction.now))
+
+
+def find_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str]) -> list[int] | None:
+    """The numbers that one of these tickets has got from the same counters."""
+    for ticket in tickets:
+        found = transaction.db.execute("SELECT numbers FROM counted WHERE ticket = ?", (ticket,)).fetchone()
+        if found is not None and (given := _decode(found[0]))[0] == list(names):
+            return given[1]
+    return None
+
+
+def find_stopped(transaction: Transaction, names: Sequence[str]) -> Counter | None:
+    """One of these counters that waits for an operator. Unknown ones are added, so that the operator sees them."""
+    db, distinct = transaction.db, dict.fromkeys(names)
+    if not read_doubt(db):
+        return None
+    db.executemany("INSERT OR IGNORE INTO counter VALUES (?, 0, ?, 0)", [(name, transaction.now) for name in distinct])
+    return next((item for name in distinct for item in read_counters(db, name) if item.doubt), None)
+
+
+def count(transaction: Transaction, names: Sequence[str]) -> list[int]:
+    """The next number of each counter. A name may come several times."""
+    return [transaction.db.execute(_NEXT, (name, transaction.now)).fetchall()[0][0] for name in names]
+
+
+def save_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str], given: Sequence[int]) -> None:
+    """Saves the numbers under each ticket."""
+    packed, expires = msgspec.msgpack.encode((names, given)), transaction.now + TICKET_LIFETIME_S
+    transaction.db.executemany(_SAVE_TICKET, [(ticket, packed, expires) for ticket in tickets])
+
+
+def keep_longer(transaction: Transaction, tickets: Sequence[bytes]) -> None:
+    """Extends the lifetime of tickets whose delivery has failed."""
+    expires = transaction.now + FAILED_LIFETIME_S
+    transaction.db.executemany("UPDATE counted SET expires = ? WHERE ticket = ?", [(expires, item) for item in tickets])
+
+
+def merge(transaction: Transaction, node: str, counters: Mapping[str, int]) -> None:
+    """Raises the counters to those of a former owner. If that changes one, numbers may have been given twice."""
+    rows = [(name, last, transaction.now) for name, last in counters.items()]
+    if transaction.db.executemany(_RAISE, rows).rowcount > 0:
+        cast_doubt(transaction, f"node {node} had counted further, so numbers may have been given twice")
+
+
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes up to `limit` expired tickets; returns how many."""
+    query = "DELETE FROM counted WHERE ticket IN (SELECT ticket FROM counted WHERE expires <= ? LIMIT ?)"
+    return transaction.db.execute(query, (transaction.now, limit)).rowcount
+
+
+def clear(transaction: Transaction) -> None:
+    """Lets every counter begin at 1, for a test."""
+    transaction.db.execute("DELETE FROM counter")
+    transaction.db.execute("DELETE FROM counted")

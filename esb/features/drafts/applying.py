@@ -1,0 +1,147 @@
+"""Applies a draft in three steps: its file is written, the usual apply runs, and the draft is closed or the file is put
+back. All checks come before the first step, because a start or a watcher applies a written file."""
+
+from __future__ import annotations
+
+import asyncio
+import codecs
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Any, Final, TypedDict
+
+from msgspec.structs import replace
+
+from esb.admin.changes.applying import PlanOutdated
+from esb.admin.changes.approvals import BREAK_GLASS, check_approved
+from esb.admin.changes.config_versions import apply_plan
+from esb.admin.changes.target_probe import probe_new_targets
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
+from esb.admin.request_types import ApplyRequest
+from esb.admin.serializers import TargetWaiting
+from esb.admin.store.config_history import requested_plan
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.durable_write import write_whole
+from esb.engine.reload import build_config
+from esb.errors import EsbError
+from esb.features.drafts.checking import check_draft, is_writable
+from esb.features.drafts.draft import delete_draft, is_admin, name_of, read_all, read_draft, save_draft
+from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
+from esb.features.drafts.viewing import require_approver
+
+APPLY_PATH: Final = "/drafts/apply"
+WRITE_PATH: Final = "/drafts/write"
+CLOSE_PATH: Final = "/drafts/close"
+Post = Callable[[str, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
+
+
+class AppliedDraft(TypedDict):
+    applied: bool
+    hash: str
+    waiting: list[TargetWaiting]
+
+
+async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyRequest:
+    """Writes the file, and returns the request that applies it. Raises all that an apply raises, and DraftOutdated."""
+    bus, draft = control.require_bus(), await read_draft(control, request)
+    await require_approver(control, draft, request)
+    if draft.rejection:
+        raise DraftOutdated("the submission was rejected; its author can send it again")
+    action, moved = _parse_action(request), request.get("moved", {})
+    checked = await check_draft(bus, draft)
+    config = bus.adapt_config(checked.require_config())
+    plan = requested_plan(bus.config, config, moved)
+    if len(request["plan"]) < 8 or not plan.hash.startswith(request["plan"]):
+        raise PlanOutdated("the draft or the configuration has changed since this plan; look at the new one")
+    path, text = bus.config.folder / draft.file, config.file_texts[draft.file]
+    if not is_writable(path):
+        raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
+    await check_approved(bus, plan, action)
+    await build_config(bus, config, bus.registry, moved, with_canary=True)
+    if request.get("probe"):
+        await probe_new_targets(bus, config, bus.registry)
+    await save_draft(control, replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1))
+    reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
+    # A start or a watcher that applies the file does not know who approved it.
+    await control.record_action(replace(action, what="draft write", why=reason), f"{draft.id} {draft.title}")
+    await asyncio.to_thread(_replace_text, path, checked.on_disk, text)
+    return {
+        "plan": plan.hash,
+        "moved": moved,
+        "actor": action.actor,
+        "reason": reason,
+        "break_glass": action.what == BREAK_GLASS,
+    }
+
+
+def _parse_action(request: DraftApplyRequest) -> OperatorAction:
+    is_forced, reason = request.get("break_glass"), request.get("reason", "").strip()
+    if (is_forced or request.get("moved")) and not is_admin(request):
+        raise Forbidden("only an admin applies without signatures, or moves deliveries")
+    if is_forced and not reason:
+        raise BadRequest("break_glass needs a reason")
+    return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=name_of(request), why=reason)
+
+
+def _replace_text(path: Path, old: str, new: str) -> None:
+    """Keeps a byte order mark, and a link to the file. Raises DraftOutdated when the file has another text."""
+    try:
+        content = path.read_bytes()
+        mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
+        if content != mark + old.encode():
+            raise DraftOutdated(f"{path.name} has changed on disk; nothing was overwritten")
+        write_whole(path.resolve(), mark + new.encode())
+    except OSError as error:
+        raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error
+
+
+async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraft:
+    """Deletes a written draft whose text runs. Otherwise the file gets its former text back."""
+    draft, config = await read_draft(control, request), control.require_bus().config
+    if not draft.written:
+        raise BadRequest("the draft is not written")
+    is_running = config.file_texts.get(draft.file) == draft.written
+    if not is_running:
+        await asyncio.to_thread(_replace_text, config.folder / draft.file, draft.written, draft.base)
+    elif draft.revision == draft.written_revision:  # a later edit stays
+        await delete_draft(control, draft)
+    return {"applied": is_running, "hash": config.hash, "waiting": []}
+
+
+async def close_interrupted(control: ControlBus) -> None:
+    """At a start: deletes the drafts that were written before the bus ended, and that run now."""
+    for item in await read_all(control):
+        if item.revision == item.written_revision:
+            draft = await read_draft(control, {"draft": item.id})
+            if control.config.file_texts.get(draft.file) == draft.written:
+                await delete_draft(control, draft)
+
+
+async def apply_draft(control: ControlBus, request: DraftApplyRequest) -> AppliedDraft:
+    """All three steps in a bus without workers. They go on when the caller hangs up."""
+    return await asyncio.shield(_apply_here(control, request))
+
+
+async def _apply_here(control: ControlBus, request: DraftApplyRequest) -> AppliedDraft:
+    async with control.edit_lock:
+        change = await write_draft(control, request)
+        try:
+            waiting = (await apply_plan(control, change))["waiting"]
+        except (EsbError, OSError):
+            closed = await close_draft(control, {"draft": request["draft"]})
+            if closed["applied"]:  # the watcher of the files was quicker
+                return closed
+            raise
+        return {**await close_draft(control, {"draft": request["draft"]}), "waiting": waiting}
+
+
+async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:
+    """All three steps for workers, the first of which has the drafts."""
+    status, change = await to_first(WRITE_PATH, request)
+    if status != 200:
+        return status, change
+    status, response = await to_all("/apply", change)
+    closing, closed = await to_first(CLOSE_PATH, {"draft": request["draft"]})
+    if status != 200:
+        return status, response
+    return closing, {**closed, "waiting": response["waiting"]}

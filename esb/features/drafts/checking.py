@@ -1,0 +1,142 @@
+"""The only way from a draft to a configuration: hidden values are put back, the guard runs, then the loader."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.changes.config_view import mask_of, mask_value
+from esb.admin.request_parsing import DraftOutdated
+from esb.config.loader import load, load_with_problems
+from esb.config.locations import plugins_folder, read_disk_texts
+from esb.config.model import Config
+from esb.config.sections.config_files import relative_name
+from esb.engine.bus import Bus
+from esb.engine.routing.trial_components import open_components
+from esb.errors import ConfigError, Problem
+from esb.features.drafts.draft import Draft
+from esb.features.drafts.text.guard import guard_draft
+from esb.features.drafts.text.hidden_texts import HiddenTexts, WrittenValue
+from esb.features.drafts.text.template_form import write_form_route
+from esb.features.policy.verdict import check_rules
+from esb.plugin.registry import is_unchanged
+
+_CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")
+
+
+class CheckedDraft(Struct, frozen=True):
+    """`on_disk` is the present text of the draft's file. `config` is None when there are errors."""
+
+    on_disk: str
+    config: Config | None
+    problems: Sequence[Problem]
+
+    def require_config(self) -> Config:
+        """Raises ConfigError."""
+        if self.config is None:
+            raise ConfigError([problem for problem in self.problems if problem.severity == "error"])
+        return self.config
+
+
+def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
+    """The secret values of a file on disk. Raises DraftOutdated when it is not TOML, so that they cannot be found."""
+    mask = mask_of(bus)
+
+    def is_secret(item: WrittenValue) -> bool:
+        section, key = item.role
+        is_computed = section == "map" and not _CONSTANT.fullmatch(str(item.value))
+        names_field = is_computed or section in ("lookup", "decision") or key == "key" or "keys" in item.place
+        key = "password" if section == "secrets" else "" if names_field else key
+        return bool(mask_value(key, item.value, mask) != item.value)
+
+    try:
+        return HiddenTexts(text, file, is_secret)
+    except ConfigError as error:
+        raise DraftOutdated(f"{file} on disk has an error in line {error.problems[0].line}; correct it there") from None
+
+
+async def read_texts(bus: Bus) -> dict[str, str]:
+    """The texts on disk. Raises DraftOutdated."""
+    try:
+        return await asyncio.to_thread(read_disk_texts, bus.config.file)
+    except (OSError, ConfigError) as error:
+        raise DraftOutdated(f"the files on disk cannot be read: {error}") from error
+
+
+def is_writable(path: Path) -> bool:
+    path = path.resolve()
+    return os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)
+
+
+async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
+    """Loads the files on disk with the draft, and opens their steps. Raises DraftOutdated."""
+    disk = await read_texts(bus)
+    hidden = await asyncio.to_thread(lambda: [find_hidden(bus, name, text) for name, text in disk.items()])
+    config: Config | None
+    try:
+        loaded, problems = await asyncio.to_thread(_load, bus, draft, disk)
+        if errors := [item for item in await open_components(loaded, bus.registry) if item.severity == "error"]:
+            raise ConfigError(errors)
+        config = loaded
+    except ConfigError as error:
+        config, problems = None, list(error.problems)
+    mask = mask_of(bus)
+
+    def hide(text: str) -> str:
+        for item in hidden:
+            text = item.hide_in(text)
+        return mask.text(text)
+
+    shown = [
+        replace(
+            item,
+            message=hide(item.message),
+            hint=hide(item.hint),
+            file=item.file and relative_name(Path(item.file), bus.config.folder),
+        )
+        for item in problems
+    ]
+    return CheckedDraft(disk.get(draft.file, ""), config, shown)
+
+
+def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
+    file, registry = bus.config.file, bus.registry
+    if not is_unchanged(registry, plugins_folder(file)):
+        raise ConfigError(Problem(DraftOutdated.code, "the plugins on disk have changed", "apply them first"))
+    texts = {**disk, draft.file: _build_text(bus, draft, disk)}
+    guard_draft(file, registry, disk, texts)
+    config, problems = load_with_problems(file, registry, texts)
+    if config is None or any(item.severity == "error" for item in problems):
+        config = load(file, registry, text_overrides=texts)  # raises, unless only this machine lacks something
+    verdict = check_rules(config, bus.clock.now())
+    if verdict.errors:
+        raise ConfigError(verdict.errors)
+    return config, [*problems, *verdict.problems]
+
+
+def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
+    if not draft.template:
+        if disk.get(draft.file) != draft.base:
+            raise ConfigError(Problem(DraftOutdated.code, f"{draft.file} has changed on disk since the draft began"))
+        return find_hidden(bus, draft.file, draft.base).restore(draft.text)
+    if draft.template not in bus.config.templates:
+        raise ConfigError(Problem(DraftOutdated.code, f"the template {draft.template} no longer exists"))
+    if disk != bus.config.file_texts:
+        raise ConfigError(Problem(DraftOutdated.code, "a change on disk waits", "an admin must apply it first"))
+    route, text = (
+        write_form_route(bus.config, bus.registry, draft.template, draft.route, draft.fields),
+        disk[draft.file],
+    )
+    return text.rstrip() + with_line_ends(f"\n\n{route}", text)
+
+
+def with_line_ends(text: str, model: str) -> str:
+    """The text with the line ends that most lines of `model` have. A browser sends CRLF."""
+    return text.replace("\r\n", "\n").replace("\n", "\r\n" if model.count("\r\n") * 2 > model.count("\n") else "\n")

@@ -1,0 +1,95 @@
+"""A draft, the rights to it, and its record in the store."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import DraftOutdated, NotFound
+from esb.admin.request_types import OnBehalf
+from esb.config.model import Config
+from esb.features.drafts import queries as drafts
+from esb.features.drafts.requests import DraftRequest
+
+
+class Draft(Struct, frozen=True, kw_only=True):
+    """An edit has the `text` of its file with marks for the hidden values of `base`, the text that it began with. A
+    submission has a `template`. `written` is the text that an apply has put in place of `base`, at
+    `written_revision`."""
+
+    id: str
+    revision: int = 0
+    author: str
+    at: float = 0
+    file: str
+    base: str = ""
+    text: str = ""
+    template: str = ""
+    route: str = ""
+    fields: dict[str, str] = {}
+    reason: str = ""
+    rejection: str = ""
+    written: str = ""
+    written_revision: int = 0
+
+    @property
+    def title(self) -> str:
+        return f"New route {self.route}" if self.template else f"Edit of {self.file}"
+
+
+def name_of(caller: OnBehalf) -> str:
+    return caller.get("user") or caller.get("actor") or "admin key"
+
+
+def is_admin(caller: OnBehalf) -> bool:
+    return not caller.get("user") or caller.get("user_role") == "admin"
+
+
+def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
+    return template in config.templates and (is_admin(caller) or name_of(caller) in config.templates[template].editors)
+
+
+def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
+    """Approvers do not approve their own submissions."""
+    approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
+    return is_admin(caller) or (name_of(caller) in approvers and name_of(caller) != draft.author)
+
+
+def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:
+    return may_apply(config, draft, caller) or (bool(draft.template) and name_of(caller) == draft.author)
+
+
+async def read_all(control: ControlBus) -> list[Draft]:
+    """All drafts without their texts."""
+    return [msgspec.json.decode(row.about, type=Draft) for row in await control.query(drafts.read_drafts, "config")]
+
+
+async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
+    """Raises NotFound, also without the right to see it, and DraftOutdated when the request has another revision."""
+    found = await control.query(drafts.read_draft, "config", request["draft"])
+    draft = None if found is None else msgspec.json.decode(found[1], type=Draft)
+    if draft is None or not may_see(control.config, draft, request):
+        raise NotFound("there is no such draft; it may have been applied or discarded")
+    if request.get("revision", draft.revision) != draft.revision:
+        raise DraftOutdated("the draft has changed since you saw it; look at it again")
+    return draft
+
+
+async def save_draft(control: ControlBus, draft: Draft) -> Draft:
+    """Saves and returns the next revision. Raises DraftOutdated."""
+    draft = replace(draft, revision=draft.revision + 1, at=control.current_time)
+    about = msgspec.json.encode(replace(draft, base="", text="", written=""))
+    row = drafts.DraftRow(draft.id, "config", draft.revision, about)
+    if not await control.access.commit(partial(drafts.save_draft, draft=row, content=msgspec.json.encode(draft))):
+        raise DraftOutdated("the draft has changed in the meantime; look at it again")
+    return draft
+
+
+async def delete_draft(control: ControlBus, draft: Draft) -> None:
+    """Raises DraftOutdated."""
+    if not await control.access.commit(partial(drafts.delete_draft, id=draft.id, revision=draft.revision)):
+        raise DraftOutdated("the draft has changed in the meantime; look at it again")

@@ -1,0 +1,145 @@
+"""Endpoints that make, change and discard drafts."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden, check_name
+from esb.admin.request_types import OnBehalf
+from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.bus import Bus
+from esb.errors import ConfigError
+from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
+from esb.features.drafts.draft import (
+    Draft,
+    delete_draft,
+    is_admin,
+    may_apply,
+    may_fill_in,
+    name_of,
+    read_all,
+    read_draft,
+    save_draft,
+)
+from esb.features.drafts.requests import FormRequest, OpenRequest, RevisionRequest, SaveRequest
+from esb.features.drafts.text.line_merge import merge_lines
+from esb.features.drafts.viewing import DraftSummary, summarize
+
+MAX_TEXT_CHARS: Final = 1_000_000
+MAX_DRAFTS_OF_PERSON: Final = 50
+
+
+async def _begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
+    if sum(item.author == name_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
+        raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts; discard one first")
+    return Draft(id=secrets.token_hex(6), author=name_of(caller), file=file)
+
+
+async def _record(control: ControlBus, what: str, draft: Draft, request: FormRequest | RevisionRequest) -> None:
+    action = OperatorAction(what=f"draft {what}", actor=name_of(request), why=request.get("reason", ""))
+    await control.record_action(action, f"{draft.id} {draft.title}")
+
+
+async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
+    """Begins a draft with the text of a file on disk."""
+    bus = control.require_bus()
+    texts = await read_texts(bus)
+    file = check_name("file", request.get("file") or bus.config.file.name, texts)
+    hidden = await asyncio.to_thread(find_hidden, bus, file, texts[file])
+    draft = replace(await _begin_draft(control, request, file), base=texts[file], text=hidden.hide())
+    return summarize(control, await save_draft(control, draft), request)
+
+
+async def _read_edit(control: ControlBus, request: RevisionRequest) -> Draft:
+    draft = await read_draft(control, request)
+    if draft.template:
+        raise BadRequest("this draft is a form, and has no text")
+    return draft
+
+
+async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
+    """Saves a text, also one with errors."""
+    if len(request["text"]) > MAX_TEXT_CHARS:
+        raise BadRequest(f"the text has more than {MAX_TEXT_CHARS:,} characters")
+    draft = await _read_edit(control, request)
+    text = with_line_ends(request["text"].removeprefix("\ufeff"), draft.base)
+    if text != draft.text:
+        draft = await save_draft(control, replace(draft, text=text, author=name_of(request)))
+    return summarize(control, draft, request)
+
+
+async def merge_disk(control: ControlBus, request: RevisionRequest) -> DraftSummary:
+    """Takes the changes on disk into the draft. Raises DraftOutdated when both have changed the same lines."""
+    bus, draft = control.require_bus(), await _read_edit(control, request)
+    merged = await asyncio.to_thread(_merge, bus, draft, (await read_texts(bus)).get(draft.file, ""))
+    return summarize(control, await save_draft(control, merged), request)
+
+
+def _merge(bus: Bus, draft: Draft, on_disk: str) -> Draft:
+    old, new = (find_hidden(bus, draft.file, text) for text in (draft.base, on_disk))
+    try:
+        base, own = (with_line_ends(old.renumber(text, new), on_disk) for text in (old.hide(), draft.text))
+        return replace(draft, base=on_disk, text=merge_lines(base, own, new.hide()))
+    except ValueError as error:
+        raise DraftOutdated(f"{error}; take your change of it back and merge again, or begin a new draft") from None
+
+
+async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary:
+    """Saves a filled form for approval. Raises ConfigError when it gives no valid route."""
+    bus, template = control.require_bus(), request["template"]
+    if not may_fill_in(bus.config, template, request):
+        raise Forbidden(f"this needs a [template.{template}] with your name in editors")
+    if request.get("draft"):
+        earlier: RevisionRequest = {"draft": request["draft"], "revision": request.get("revision", 0)}
+        draft = await read_draft(control, earlier)
+        if (draft.author, draft.template) != (name_of(request), template):
+            raise Forbidden("only its author changes a submission")
+    else:
+        draft = await _begin_draft(control, request, bus.config.file.name)
+    draft = replace(
+        draft,
+        template=template,
+        route=request["route"].strip(),
+        fields=request.get("fields", {}),
+        reason=request.get("reason", ""),
+        rejection="",
+    )
+    checked = await check_draft(bus, draft)
+    if checked.config is None:
+        # The person sees fields, not lines.
+        raise ConfigError(
+            [
+                replace(item, file=None, line=None, column=None, place=item.place.rpartition(".")[2])
+                for item in checked.problems
+            ]
+        )
+    draft = await save_draft(control, draft)
+    await _record(control, "submit", draft, request)
+    return summarize(control, draft, request)
+
+
+async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:
+    """Returns a submission to its author, with a reason."""
+    draft, reason = await read_draft(control, request), request.get("reason", "").strip()
+    if not may_apply(control.config, draft, request):
+        raise Forbidden("only a person who may approve a submission rejects it")
+    if not reason or not draft.template:
+        raise BadRequest("only a submission is rejected, and with a reason")
+    draft = await save_draft(control, replace(draft, rejection=f"{name_of(request)}: {reason}"))
+    await _record(control, "reject", draft, request)
+    return summarize(control, draft, request)
+
+
+async def discard_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:
+    """Deletes a draft."""
+    draft = await read_draft(control, request)
+    if not is_admin(request) and draft.author != name_of(request):
+        raise Forbidden("only its author or an admin discards a draft")
+    await delete_draft(control, draft)
+    await _record(control, "discard", draft, request)
+    return summarize(control, draft, request)

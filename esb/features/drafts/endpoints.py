@@ -1,0 +1,131 @@
+"""Endpoints for drafts of the configuration. With the role editor, the handler checks the rights by name."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.request_types import OnBehalf
+from esb.features.drafts import applying, editing, requests, viewing
+
+DRAFT_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/drafts",
+        role="editor",
+        about="The drafts of the configuration, and the files and forms that the caller may use",
+        handler=viewing.list_drafts,
+        request=OnBehalf,
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/drafts/show",
+        role="editor",
+        about="A draft with its problems, and its conflict with the file on disk",
+        handler=viewing.show_draft,
+        request=requests.DraftRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/drafts/plan",
+        role="editor",
+        payloads="partly",
+        payload_field="details",
+        about="The plan of a draft, for a person who may apply it",
+        handler=viewing.plan_draft,
+        request=requests.DraftPlanRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/playground",
+        role="admin",
+        about="Tries a message on a draft; nothing is stored or sent",
+        handler=viewing.explain_on_draft,
+        request=requests.DraftMessage,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/open",
+        role="admin",
+        about="Begins a draft with the text of a file of the configuration",
+        handler=editing.open_file,
+        request=requests.OpenRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/save",
+        role="admin",
+        about="Saves the text of a draft",
+        handler=editing.save_text,
+        request=requests.SaveRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/merge",
+        role="admin",
+        about="Takes the changes of the file on disk into a draft",
+        handler=editing.merge_disk,
+        request=requests.RevisionRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/submit",
+        role="editor",
+        about="Submits the form of a template for approval",
+        handler=editing.submit_form,
+        request=requests.FormRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/reject",
+        role="editor",
+        about="Returns a submission to its author",
+        handler=editing.reject_draft,
+        request=requests.RevisionRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/drafts/discard",
+        role="editor",
+        about="Deletes a draft",
+        handler=editing.discard_draft,
+        request=requests.RevisionRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path=applying.APPLY_PATH,
+        role="editor",
+        about="Writes and applies a draft, if it has this revision and this plan",
+        handler=applying.apply_draft,
+        request=requests.DraftApplyRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path=applying.WRITE_PATH,
+        role="admin",
+        about="The first step of /drafts/apply: checks the draft and writes its file",
+        handler=applying.write_draft,
+        request=requests.DraftApplyRequest,
+        is_local=True,
+    ),
+    Endpoint(
+        method="POST",
+        path=applying.CLOSE_PATH,
+        role="admin",
+        about="The last step of /drafts/apply: deletes a draft that runs, or puts its file back",
+        handler=applying.close_draft,
+        request=requests.DraftRequest,
+        is_local=True,
+    ),
+)

@@ -1,0 +1,175 @@
+"""The pages of drafts: the editor of the configuration's text, the form of a template, and the plan of either."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.request_parsing import NotFound
+from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
+from esb.features.page.rendering import url
+from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.page.waiting_update import after_change
+
+HOME: Final = "/ui/drafts"
+FIELD_PREFIX: Final = "field."
+
+
+async def _read_seen(visit: Visit) -> dict[str, Any]:
+    """The draft of the address, and the revision that the person has seen."""
+    revision = (await visit.form()).get("revision", "")[:9]
+    return {"draft": visit.request.match_info.get("id"), "revision": int(revision) if revision.isdecimal() else 0}
+
+
+async def list_drafts(visit: Visit) -> web.Response:
+    return visit.render("drafts.html", **await visit.get("/drafts"))
+
+
+async def open_file(visit: Visit) -> web.Response:
+    draft = await visit.post("/drafts/open", file=(await visit.form()).get("file"))
+    return visit.redirect(url(HOME, draft["draft"]))
+
+
+async def show_draft(visit: Visit, **values: Any) -> web.Response:
+    draft = await visit.get("/drafts/show", draft=visit.request.match_info["id"])
+    name = "draft_submission.html" if draft["template"] else "draft_text.html"
+    return visit.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
+
+
+async def save_text(visit: Visit) -> web.Response:
+    """Saves, and goes on to the page of the pressed button unless the text has errors."""
+    form, seen = await visit.form(), await _read_seen(visit)
+    try:
+        await visit.post("/drafts/save", **seen, text=form.get("text"))
+    except Refused as error:
+        return await _show_unsaved(visit, form.get("text", ""), error)
+    draft = seen["draft"]
+    address = {"plan": url(HOME, draft, "plan"), "try": url("/ui/playground", draft=draft)}.get(form.get("next", ""))
+    if address and (await visit.get("/drafts/show", draft=draft))["is_valid"]:
+        return visit.redirect(address)
+    return visit.redirect(url(HOME, draft))
+
+
+async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response:
+    """The typed text is shown again, also when its draft is gone."""
+    notice = describe_refusal("Not saved", error)
+    try:
+        return await show_draft(visit, http_status=error.status, notice=notice, unsaved=text)
+    except Refused:
+        return visit.render("draft_unsaved.html", http_status=error.status, notice=notice, unsaved=text)
+
+
+async def _act(visit: Visit, endpoint: str, done: str, address: str = "") -> web.Response:
+    seen = await _read_seen(visit)
+    try:
+        await visit.post(endpoint, **seen, reason=(await visit.form()).get("reason"))
+    except Refused as error:
+        return visit.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
+    return visit.redirect(address or url(HOME, seen["draft"]), Notice("ok", done))
+
+
+async def merge(visit: Visit) -> web.Response:
+    return await _act(visit, "/drafts/merge", "The draft has both changes now.")
+
+
+async def reject(visit: Visit) -> web.Response:
+    return await _act(visit, "/drafts/reject", "The submission is back with its author.", HOME)
+
+
+async def discard(visit: Visit) -> web.Response:
+    return await _act(visit, "/drafts/discard", "The draft is discarded.", HOME)
+
+
+async def show_form(visit: Visit) -> web.Response:
+    draft = visit.request.query.get("draft")
+    return await _render_form(visit, await visit.get("/drafts/show", draft=draft) if draft else {}, {})
+
+
+async def _render_form(
+    visit: Visit, typed: Mapping[str, Any], errors: Mapping[str, str], **values: Any
+) -> web.Response:
+    for form in (await visit.get("/drafts"))["templates"]:
+        if form["name"] == visit.request.match_info["name"]:
+            return visit.render("draft_form.html", form=form, typed=typed, errors=errors, **values)
+    raise NotFound("there is no such form for you")
+
+
+async def submit_form(visit: Visit) -> web.Response:
+    form = await visit.form()
+    fields = {name.removeprefix(FIELD_PREFIX): text for name, text in form.items() if name.startswith(FIELD_PREFIX)}
+    typed = {
+        **await _read_seen(visit),
+        **{key: form.get(key, "") for key in ("draft", "route", "reason")},
+        "fields": fields,
+    }
+    try:
+        draft = await visit.post("/drafts/submit", template=visit.request.match_info["name"], **typed)
+    except Refused as error:
+        if error.status == 403:
+            raise
+        lines = [line.partition(" ") for line in (error.detail or str(error)).splitlines()]
+        errors = {name: text.partition(" ")[2] for name, _, text in lines if name in fields}
+        rest = " ".join("".join(line) for line in lines if line[0] not in fields)
+        notice = Notice("failing", f"Not sent. {rest or 'Correct the marked fields.'}")
+        return await _render_form(visit, typed, errors, http_status=error.status, notice=notice)
+    return visit.redirect(url(HOME, draft["draft"]), Notice("ok", "Sent. The route starts when it is approved."))
+
+
+async def show_plan(visit: Visit) -> web.Response:
+    draft, moves = visit.request.match_info["id"], [item for item in visit.request.query.getall("move", ()) if item]
+    plan = await visit.get("/drafts/plan", draft=draft, move=",".join(moves), last=visit.request.query.get("last"))
+    if "errors" in plan:
+        return visit.redirect(
+            url(HOME, draft), Notice("failing", "There is no plan.", detail="\n".join(plan["errors"]))
+        )
+    if not plan["hash"]:
+        return visit.redirect(url(HOME, draft), Notice("info", "The draft changes nothing that runs."))
+    nodes = [] if visit.refusal("GET", "/nodes") else (await visit.get("/nodes"))["nodes"]
+    config = {"approve": plan["approve"], "approvers": plan["approvers"], "reload": "plan"}
+    return render_plan(visit, plan, moves, config=config, nodes=nodes, draft=plan["draft"], command=_no_command)
+
+
+def _no_command(*words: str) -> str:
+    """The commands of a plan work on the files on disk."""
+    return ""
+
+
+async def apply(visit: Visit) -> web.Response:
+    (form, moves, fields), seen = await read_plan_form(visit), await _read_seen(visit)
+    try:
+        response = await visit.post(
+            "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form
+        )
+    except Refused as error:
+        return visit.redirect(url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error))
+    notice = Notice("ok", f"The file is written, and configuration {response['hash'][:12]} is running.")
+    notice = await after_change(visit, response["waiting"], notice, update="update" in form, reason=fields["reason"])
+    return visit.redirect(HOME, notice)
+
+
+async def sign(visit: Visit) -> web.Response:
+    form, moves, fields = await read_plan_form(visit)
+    try:
+        response = await visit.post("/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted"))
+        notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
+    except Refused as error:
+        notice = describe_refusal("Not signed", error)
+    return visit.redirect(url(HOME, visit.request.match_info["id"], "plan", move=moves), notice)
+
+
+DRAFT_PAGES: Final = (
+    Page("GET", HOME, list_drafts),
+    Page("POST", HOME, open_file),
+    Page("GET", HOME + "/new/{name}", show_form),
+    Page("POST", HOME + "/new/{name}", submit_form),
+    Page("GET", HOME + "/{id}", show_draft),
+    Page("POST", HOME + "/{id}", save_text),
+    Page("GET", HOME + "/{id}/plan", show_plan),
+    Page("POST", HOME + "/{id}/approve", sign),
+    Page("POST", HOME + "/{id}/apply", apply),
+    Page("POST", HOME + "/{id}/merge", merge),
+    Page("POST", HOME + "/{id}/reject", reject),
+    Page("POST", HOME + "/{id}/discard", discard),
+)

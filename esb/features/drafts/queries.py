@@ -1,0 +1,50 @@
+"""Drafts: changes that are not applied yet. Each write names the revision that its author has seen."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Literal
+
+from msgspec import Struct
+
+from esb.engine.store.outbox.transaction import Transaction
+
+DraftKind = Literal["table", "config"]
+
+
+class DraftRow(Struct, frozen=True):
+    """A draft without its content, which may be large. The owner of the kind encodes `about`."""
+
+    id: str
+    kind: DraftKind
+    revision: int
+    about: bytes
+
+
+def read_drafts(db: sqlite3.Connection, kind: DraftKind) -> list[DraftRow]:
+    """The drafts of one kind, the oldest first."""
+    rows = db.execute("SELECT id, kind, revision, about FROM draft WHERE kind = ? ORDER BY rowid", (kind,))
+    return [DraftRow(*row) for row in rows]
+
+
+def read_draft(db: sqlite3.Connection, kind: DraftKind, id: str) -> tuple[DraftRow, bytes] | None:
+    """A draft with its content."""
+    row = db.execute("SELECT revision, about, content FROM draft WHERE kind = ? AND id = ?", (kind, id)).fetchone()
+    return None if row is None else (DraftRow(id, kind, row[0], row[1]), row[2])
+
+
+def save_draft(transaction: Transaction, draft: DraftRow, content: bytes | None = None) -> bool:
+    """Saves a draft if its revision is 1 or follows the stored one, and returns whether it did. Without `content` the
+    stored one stays."""
+    values = draft.id, draft.kind, draft.revision, draft.about, content
+    if draft.revision == 1:
+        statement = "INSERT OR IGNORE INTO draft VALUES (?1, ?2, ?3, ?4, coalesce(?5, x''))"
+    else:
+        statement = """UPDATE draft SET revision = ?3, about = ?4, content = coalesce(?5, content)
+            WHERE id = ?1 AND kind = ?2 AND revision = ?3 - 1"""
+    return transaction.db.execute(statement, values).rowcount == 1
+
+
+def delete_draft(transaction: Transaction, id: str, revision: int) -> bool:
+    """Deletes a draft if it has this revision, and returns whether it did."""
+    return transaction.db.execute("DELETE FROM draft WHERE id = ? AND revision = ?", (id, revision)).rowcount == 1

@@ -1,0 +1,150 @@
+"""Refuses a draft that names programs, Python code, secrets or files that the configuration on disk does not allow."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from itertools import takewhile
+from pathlib import Path
+from typing import Final
+
+from esb.config.locations import data_folder, library_folders, plugins_folder
+from esb.config.model import Place
+from esb.config.sections.config_files import COMPANION_FOLDERS
+from esb.config.sections.environments import current_environment, overlay_path
+from esb.errors import ConfigError, Problem
+from esb.features.drafts.text.claims import Claim, list_claims
+from esb.features.drafts.text.outline import Outline, read_outline, section_of
+from esb.plugin.registry import Registry
+
+FIXED_BUS_KEYS: Final = ("drafts_allow", "plugins", "library", "data", "canary")
+"""Keys that say where code and configurations come from."""
+_NOUNS: Final = {"programs": "the program", "python": "the Python code", "secrets": "the source of the secret"}
+_CODE_SUFFIXES: Final = (".toml", ".py", ".pyc", ".pth", ".so")
+
+
+def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draft: Mapping[str, str]) -> None:
+    """Raises ConfigError with all that the texts of the draft may not name. They are also checked without the
+    environment, which could cover a value that counts elsewhere."""
+    disk = read_outline(file, registry, on_disk)
+    problems = list(_check(Allowance(file, disk, disk), disk, read_outline(file, registry, draft)))
+    if environment := current_environment():
+        overlay = overlay_path(file, environment).name
+        old, new = (
+            read_outline(file, registry, {name: texts[name] for name in texts if name != overlay}, environment=False)
+            for texts in (on_disk, draft)
+        )
+        problems += _check(Allowance(file, old, disk), old, new)
+    if problems:
+        raise ConfigError(list(dict.fromkeys(problems)))
+
+
+def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Problem]:
+    old, new = section_of(disk.values, "bus"), section_of(draft.values, "bus")
+    fixed: list[Place] = [("bus", key) for key in FIXED_BUS_KEYS if old.get(key) != new.get(key)]
+    if disk.values.get("include") != draft.values.get("include"):
+        fixed.append(("include",))
+    for place in fixed:
+        yield draft.source_map.locate(place, Problem("C951", f"a draft cannot change {place[-1]}", "change it on disk"))
+    refused: set[Place] = set()
+    for claim in list_claims(draft):
+        if claim.place not in refused and (problem := allowance.find_problem(claim)):
+            refused.add(claim.place)
+            yield draft.source_map.locate(claim.place, problem)
+
+
+def _list_texts(value: object) -> list[str]:
+    return [item for item in (value if isinstance(value, list) else [value]) if isinstance(item, str)]
+
+
+class Allowance:
+    """All that the files on disk allow: what they name themselves, and `[bus] drafts_allow` of `settings`."""
+
+    def __init__(self, file: Path, disk: Outline, settings: Outline) -> None:
+        self._folder = file.parent.resolve()
+        self._words = _list_texts(section_of(settings.values, "bus").get("drafts_allow"))
+        self._roots = [self._folder, *(self._resolve(word) for word in self._words if "/" in word)]
+        claims = list(list_claims(disk))
+        self._same = {(item.kind, item.name, item.user, item.use) for item in claims}
+        self._named = {(item.kind, item.name, item.user) for item in claims}
+        reads = [item for item in claims if item.kind == "reads"]
+        self._private = [
+            data_folder(file).resolve(),
+            *(Path(item.name) for item in reads if item.user in ("secrets", "auth", "bus", "listener")),
+        ]
+        own = [
+            *COMPANION_FOLDERS,
+            "tests",
+            "__pycache__",
+            plugins_folder(file.absolute()),
+            *library_folders(file.absolute()),
+            sys.prefix,
+        ]
+        self._protected = [
+            *self._private,
+            *(self._resolve(name) for name in own if name),
+            *(Path(item.name) for item in reads),
+            *self._list_included(disk),
+            *(path for item in claims if item.kind == "programs" for path in self._list_scripts(disk, item)),
+        ]
+
+    def _resolve(self, name: str | Path) -> Path:
+        return Path(os.path.realpath(self._folder / name))
+
+    def _list_included(self, disk: Outline) -> Iterator[Path]:
+        """The included files, and the folders in which a new file would be included."""
+        for pattern in _list_texts(disk.values.get("include")):
+            parts = Path(pattern).parts
+            plain = list(takewhile(lambda part: not re.search(r"[*?[]", part), parts))
+            if plain or parts[1:]:
+                yield self._resolve(Path(*plain))
+
+    def _list_scripts(self, disk: Outline, claim: Claim) -> Iterator[Path]:
+        """The files that a program's arguments name, with their folders."""
+        for word in re.findall(r"[\w./-]+", claim.name):
+            path = self._resolve(disk.source_map.folder(claim.place).absolute() / word)
+            if os.path.isfile(path):  # noqa: PTH113  Path.is_file raises for a long word
+                yield path if path.parent == self._folder else path.parent
+
+    def find_problem(self, claim: Claim) -> Problem | None:
+        """The reason why a draft may not make this claim."""
+        if (claim.kind, claim.name, claim.user, claim.use) in self._same:
+            return None
+        if claim.kind in _NOUNS:
+            hint = f'the file on disk can allow it: [bus] drafts_allow = ["{claim.kind}"]'
+            problem = Problem("C951", f"a draft cannot name or change {_NOUNS[claim.kind]} {claim.name}", hint)
+            return None if claim.kind in self._words else problem
+        path, is_named = Path(claim.name), (claim.kind, claim.name, claim.user) in self._named
+        shown = path.relative_to(self._folder) if path.is_relative_to(self._folder) else path
+        if not is_named and not any(path.is_relative_to(root) for root in self._roots):
+            hint = 'the file on disk can allow a folder: [bus] drafts_allow = ["/FOLDER"]'
+            return Problem("C951", f"a draft cannot name {shown}, which is outside the configuration's folder", hint)
+        if claim.kind == "writes" and self._is_protected(path):
+            message = f'a draft cannot change files in "{shown}", where configuration, code or the store may be'
+            return Problem("C951", message, "choose a folder of its own")
+        if claim.kind == "reads" and not is_named and self._is_private(path):
+            return Problem("C951", f"a draft cannot read {shown}, which may hold secrets", "choose another file")
+        return None
+
+    def _is_hidden(self, path: Path) -> bool:
+        inner = path.relative_to(self._folder).parts if path.is_relative_to(self._folder) else ()
+        return any(part.startswith(".") for part in inner)
+
+    def _is_private(self, path: Path) -> bool:
+        is_companion = any(path.is_relative_to(self._folder / name) for name in COMPANION_FOLDERS)
+        is_config = path.suffix in _CODE_SUFFIXES and not is_companion
+        return is_config or self._is_hidden(path) or any(path.is_relative_to(item) for item in self._private)
+
+    def _is_protected(self, path: Path) -> bool:
+        overlaps = any(path.is_relative_to(item) or item.is_relative_to(path) for item in self._protected)
+        return overlaps or path.suffix in _CODE_SUFFIXES or self._is_hidden(path) or self._is_importable(path)
+
+    def _is_importable(self, path: Path) -> bool:
+        """Whether the bus, or a script beside the configuration, could import a file in this folder."""
+        for root in (Path(entry).resolve() for entry in sys.path):
+            if path.is_relative_to(root) and all(part.isidentifier() for part in path.relative_to(root).parts):
+                return True
+        is_shadowing = path.name in sys.stdlib_module_names or (path.parent / f"{path.name[:200]}.py").exists()
+        return path.parent == self._folder and is_shadowing and any(self._folder.glob("*.py"))

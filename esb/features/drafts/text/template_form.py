@@ -1,0 +1,107 @@
+"""Turns the fields of a template's form into a route. A field is a value: never TOML, and never an expression."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from esb.config.model import Config, TemplateParameter
+from esb.config.sections.option_values import leaves
+from esb.config.sections.templates import format_template_route
+from esb.errors import ConfigError, Problem
+from esb.features.drafts.text.outline import read_outline
+from esb.plugin.option_types import Expression
+from esb.plugin.registry import Registry
+
+MAX_FIELD_CHARS: Final = 2000
+_NUMBER: Final = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,15})?")
+_NO_VALUE: Final = re.compile(r"[{}]|^(secret|env|file|credential):|(^|/)\.\.(/|$)")
+_STRINGS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""")
+_PROBE: Final = "zqprobezq"
+
+
+def write_form_route(config: Config, registry: Registry, template: str, route: str, fields: Mapping[str, str]) -> str:
+    """The TOML of the route. An empty field takes its default. Raises ConfigError, whose places are the fields."""
+    spec, values = config.templates[template], {}
+    problems = [
+        Problem("C951", "the template has no such field", place=name) for name in fields if name not in spec.params
+    ]
+    for name, parameter in spec.params.items():
+        try:
+            if (text := fields.get(name, "").strip()) or parameter.default is None:
+                values[name] = _parse_field(text, parameter, config)
+        except ValueError as error:
+            problems.append(Problem("C951", str(error), place=name))
+    if route in config.routes:
+        problems.append(Problem("C951", f'a route "{route}" exists already', "choose another name"))
+    for name in () if problems else values:
+        if spec.params[name].type in ("text", "list"):
+            probe = [_PROBE] if spec.params[name].type == "list" else _PROBE
+            added = format_template_route(route, template, spec, {**values, name: probe})
+            expressions = [text for text in _list_expressions(config, registry, added) if _PROBE in text]
+            problems += _check_in_expressions(name, fields[name].strip(), expressions)
+    if problems:
+        raise ConfigError(problems)
+    return format_template_route(route, template, spec, values)
+
+
+def _parse_field(text: str, parameter: TemplateParameter, config: Config) -> Any:
+    """Raises ValueError."""
+    if not text or len(text) > MAX_FIELD_CHARS:
+        raise ValueError(f"write at most {MAX_FIELD_CHARS} characters" if text else "a value is needed")
+    match parameter.type:
+        case "number":
+            if not _NUMBER.fullmatch(text):
+                raise ValueError("write a number, such as 12 or 12.5")
+            return float(text) if "." in text else int(text)
+        case "boolean":
+            if text not in ("true", "false"):
+                raise ValueError("write true or false")
+            return text == "true"
+        case "list":
+            return [_check_text(line.strip()) for line in text.splitlines() if line.strip()]
+        case "target" if text not in config.targets:
+            raise ValueError("choose one of the targets")
+        case _:
+            return _check_text(text)
+
+
+def _check_text(text: str) -> str:
+    if not text.isprintable() or _NO_VALUE.search(text):
+        raise ValueError('write one line of plain text: no braces, no ".." in a path, and no name of a secret')
+    return text
+
+
+def _list_expressions(config: Config, registry: Registry, added: str) -> Iterator[str]:
+    """All expressions of the configuration with this route. In other texts they stand in braces."""
+    main = config.file.name
+    outline = read_outline(config.file, registry, {**config.file_texts, main: f"{config.file_texts[main]}\n{added}"})
+    found = [(item.text, item.is_template) for item in outline.expressions]
+    for spec in outline.components:
+        texts = (value for _, value in leaves(spec.options, all_fields=True) if isinstance(value, str))
+        found += [(text, not isinstance(text, Expression)) for text in texts]
+    for text, is_template in found:
+        yield from _list_braced(text) if is_template else [text]
+
+
+def _list_braced(text: str) -> Iterator[str]:
+    depth = start = place = 0
+    while place < len(text):
+        if depth and (string := _STRINGS.match(text, place)):
+            place = string.end()
+            continue
+        if text[place] == "{":
+            start, depth = start if depth else place, depth + 1
+        elif text[place] == "}" and depth:
+            depth -= 1
+            if not depth:
+                yield text[start:place]
+        place += 1
+
+
+def _check_in_expressions(name: str, text: str, expressions: list[str]) -> Iterator[Problem]:
+    if any(_PROBE in _STRINGS.sub("", item) for item in expressions) and not _NUMBER.fullmatch(text):
+        yield Problem("C951", "the template computes with this field, so it must be a number", place=name)
+    elif expressions and re.search(r"""["'\\]""", text):
+        yield Problem("C951", "this field cannot have quotes or backslashes", place=name)

@@ -1,0 +1,186 @@
+"""Endpoints that show drafts: the list, one draft with its problems, its plan, and a message tried on it."""
+
+from __future__ import annotations
+
+import asyncio
+from difflib import unified_diff
+from typing import TypedDict
+
+from esb.admin.changes.config_view import mask_of, mask_value
+from esb.admin.changes.plan_main import PlanErrors
+from esb.admin.changes.plan_process import SignedPlan, plan_texts
+from esb.admin.changes.unapplied_files import describe_unapplied
+from esb.admin.control_bus import ControlBus
+from esb.admin.messages.playground import PastedExplanation, explain_with
+from esb.admin.request_parsing import DraftOutdated, Forbidden
+from esb.admin.request_types import OnBehalf
+from esb.admin.serializers import format_time
+from esb.config.toml.writer import format_value
+from esb.engine.bus import Bus
+from esb.features.drafts.checking import check_draft, find_hidden, is_writable
+from esb.features.drafts.draft import Draft, is_admin, may_apply, may_fill_in, may_see, name_of, read_all, read_draft
+from esb.features.drafts.requests import DraftMessage, DraftPlanRequest, DraftRequest
+from esb.features.drafts.text.hidden_texts import without_numbers
+
+
+class FormField(TypedDict):
+    name: str
+    type: str
+    about: str
+    default: str | None
+    choices: list[str]
+
+
+class TemplateForm(TypedDict):
+    name: str
+    about: str
+    approvers: list[str]
+    fields: list[FormField]
+
+
+class DraftSummary(TypedDict):
+    draft: str
+    revision: int
+    title: str
+    author: str
+    at: str
+    file: str
+    template: str
+    route: str
+    fields: dict[str, str]
+    defaults: dict[str, str]
+    reason: str
+    rejection: str
+    may_apply: bool
+    is_own: bool
+
+
+class DraftList(TypedDict):
+    drafts: list[DraftSummary]
+    files: list[str]
+    templates: list[TemplateForm]
+
+
+class DraftProblem(TypedDict):
+    code: str
+    severity: str
+    text: str
+    file: str | None
+    line: int | None
+    column: int | None
+
+
+class DraftDetails(DraftSummary):
+    """`changes` and `disk_changes` are unified differences from the text that the draft began with."""
+
+    text: str
+    changes: list[str]
+    disk_changes: list[str]
+    problems: list[DraftProblem]
+    routes: list[str]
+    is_valid: bool
+    is_writable: bool
+
+
+class DraftPlan(SignedPlan):
+    draft: DraftSummary
+    approve: int
+    approvers: str
+
+
+def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSummary:
+    """`defaults` are the values of the fields that were left empty."""
+    has_form = draft.template in control.config.templates
+    form = _describe_form(control.require_bus(), draft.template)["fields"] if has_form else []
+    defaults = {item["name"]: item["default"] or "" for item in form if not draft.fields.get(item["name"], "").strip()}
+    return {
+        "draft": draft.id, "revision": draft.revision, "title": draft.title, "author": draft.author,
+        "at": format_time(draft.at), "file": draft.file, "template": draft.template, "route": draft.route,
+        "fields": draft.fields, "defaults": defaults, "reason": draft.reason, "rejection": draft.rejection,
+        "may_apply": may_apply(control.config, draft, caller), "is_own": draft.author == name_of(caller),
+    }  # fmt: skip
+
+
+async def list_drafts(control: ControlBus, request: OnBehalf) -> DraftList:
+    """The drafts, files and forms that the caller has a right to."""
+    bus, config = control.require_bus(), control.config
+    return {
+        "drafts": [
+            summarize(control, item, request) for item in await read_all(control) if may_see(config, item, request)
+        ],
+        "files": list(config.file_texts) if is_admin(request) else [],
+        "templates": [_describe_form(bus, name) for name in config.templates if may_fill_in(config, name, request)],
+    }
+
+
+def _describe_form(bus: Bus, template: str) -> TemplateForm:
+    spec, choices = bus.config.templates[template], {"target": list(bus.config.targets), "boolean": ["true", "false"]}
+    fields: list[FormField] = [
+        {
+            "name": name, "type": item.type, "about": item.about, "choices": choices.get(item.type, []),
+            "default": None if item.default is None else format_value(mask_value(name, item.default, mask_of(bus))),
+        }
+        for name, item in spec.params.items()
+    ]  # fmt: skip
+    return {"name": template, "about": spec.about, "approvers": list(spec.approvers), "fields": fields}
+
+
+async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails:
+    """One draft, checked against the files on disk as they are now."""
+    bus, draft = control.require_bus(), await read_draft(control, request)
+    checked = await check_draft(bus, draft)
+    own, other = ([], []) if draft.template else await asyncio.to_thread(_compare, bus, draft, checked.on_disk)
+    problems: list[DraftProblem] = [
+        {
+            "code": item.code, "severity": item.severity, "text": "; ".join(filter(None, (item.message, item.hint))),
+            "file": item.file, "line": item.line, "column": item.column,
+        }
+        for item in checked.problems
+        if not draft.template or checked.config is None
+    ]  # fmt: skip
+    return {
+        **summarize(control, draft, request), "text": draft.text, "changes": own, "disk_changes": other,
+        "problems": problems, "routes": list(checked.config.routes) if checked.config and is_admin(request) else [],
+        "is_valid": checked.config is not None, "is_writable": is_writable(bus.config.folder / draft.file),
+    }  # fmt: skip
+
+
+def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]]:
+    base, disk = (find_hidden(bus, draft.file, text).hide() for text in (draft.base, on_disk))
+    old = without_numbers(base).splitlines()
+    own, other = (
+        list(unified_diff(old, without_numbers(text).splitlines(), lineterm="", n=2))[2:] for text in (draft.text, disk)
+    )
+    return own, other or ([] if on_disk == draft.base else ["Only hidden values or line ends differ."])
+
+
+async def require_approver(control: ControlBus, draft: Draft, caller: OnBehalf) -> None:
+    """Raises Forbidden; and DraftOutdated when an approver would also apply other changes on disk."""
+    if not may_apply(control.config, draft, caller):
+        raise Forbidden(f"this needs an admin, or another person of approvers in [template.{draft.template}]")
+    if not is_admin(caller) and await describe_unapplied(control.require_bus(), delay_s=0):
+        raise DraftOutdated("a change on disk waits; an admin must apply it first")
+
+
+async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPlan | PlanErrors:
+    """The plan that the files on disk would have with this draft."""
+    bus, draft = control.require_bus(), await read_draft(control, request)
+    await require_approver(control, draft, request)
+    checked = await check_draft(bus, draft)
+    if checked.config is None:
+        return {"errors": [str(item) for item in checked.problems]}
+    plan, settings = await plan_texts(bus, request, checked.config.file_texts), bus.config.bus
+    if "stable" not in plan:
+        return plan
+    return {
+        **plan,
+        "draft": summarize(control, draft, request),
+        "approve": settings.approve,
+        "approvers": settings.approvers,
+    }
+
+
+async def explain_on_draft(control: ControlBus, request: DraftMessage) -> PastedExplanation:
+    """The playground. Raises ConfigError for a draft with errors."""
+    checked = await check_draft(control.require_bus(), await read_draft(control, request))
+    return await explain_with(control, checked.require_config(), request)

@@ -1,0 +1,158 @@
+"""Brings all rows and files of a store to the current key while the bus runs.
+
+The order: rows, files, a search for values that were missed, and the removal of old bytes from the database's files.
+Only then are the earlier keys forgotten. Each part can be repeated, so that a kill costs time and nothing else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from esb.config.sealed_files import convert_sealed_files
+from esb.engine.store.encryption import key_records
+from esb.engine.store.encryption.key_records import NO_KEY, StoreKeys
+from esb.engine.store.encryption.sealing import SealingConnection
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import Readers
+from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.purge import empty_wal, purge_database
+from esb.engine.store.writer import Writer
+from esb.errors import EsbError, StoreError, describe
+from esb.features.encryption import row_conversion
+from esb.features.encryption.row_conversion import Position
+from esb.message.cipher import Cipher
+
+log = logging.getLogger("esb.store")
+T = TypeVar("T")
+
+RETRY_DELAY_S: Final = 30.0
+SCAN_TIMEOUT_S: Final = 3600.0
+
+
+class Conversion:
+    """`activity` says what is done after the rows, and `error` why the last attempt has failed."""
+
+    def __init__(self, folder: Path, writer: Writer, bodies: BodyFiles, cipher: Cipher, keys: StoreKeys) -> None:
+        self.activity = ""
+        self.error = ""
+        self.keys = keys
+        self._folder = folder
+        self._writer = writer
+        self._bodies = bodies
+        self._cipher = cipher
+
+    @property
+    def is_pending(self) -> bool:
+        return bool(self.keys.earlier)
+
+    async def run(self) -> None:
+        """Converts, and after an error tries again. Returns when all has the current key."""
+        while self.is_pending:
+            try:
+                await self.run_once()
+            except (EsbError, OSError, sqlite3.Error) as error:
+                if describe(error) != self.error:
+                    log.warning("the encryption of the store is interrupted, and is tried again: %s", describe(error))
+                self.error = describe(error)
+                await asyncio.sleep(RETRY_DELAY_S)
+
+    async def run_once(self) -> None:
+        """Continues the conversion to its end. Raises StoreError."""
+        if not self.is_pending:
+            return
+        self.activity = ""
+        log.info("converting the store to the key %s while the bus runs", self.keys.current)
+        await self._convert_rows()
+        await self._convert_files()
+        await self._check_rows()
+        self.activity = "removing the old bytes"
+        await self._writer.run_outside_transaction(partial(_remove_old_bytes, folder=self._folder, keys=self.keys))
+        await self._writer.enqueue_transaction(lambda transaction: key_records.forget_earlier(transaction.db))
+        await self._writer.run_outside_transaction(_end_conversion)
+        self.keys, self.activity, self.error = StoreKeys(self.keys.current), "", ""
+        log.info("the store is encrypted with the key %s, and needs no other", self.keys.current)
+
+    async def _convert_rows(self) -> None:
+        await self._writer.run_outside_transaction(lambda db: db.execute("PRAGMA secure_delete = ON").fetchall())
+        if not (await self._scan(row_conversion.read_position)).total:
+            await self._writer.enqueue_transaction(partial(_restart, total=await self._scan(row_conversion.count_rows)))
+        while (await self._writer.enqueue_transaction(_convert_chunk)).table is not None:
+            self.error = ""
+
+    async def _convert_files(self) -> None:
+        self.activity = "waiting for large bodies that are being received"
+        await self._bodies.wait_for_writes()  # they may have begun with the earlier key
+        self.activity = "looking for files"
+        jobs = [partial(self._bodies.convert, name) for name in await asyncio.to_thread(self._bodies.unconverted)]
+        jobs.append(partial(convert_sealed_files, self._folder, self._cipher))
+        for done, job in enumerate(jobs):
+            self.activity = f"{done} of {len(jobs)} files"
+            await _run_to_its_end(job)
+
+    async def _check_rows(self) -> None:
+        """A value with a key that is then forgotten would be lost."""
+        self.activity = "checking the rows"
+        earlier = [name for name in self.keys.earlier if name != NO_KEY]
+        if tables := await self._scan(partial(row_conversion.find_unconverted, key_ids=earlier)):
+            await self._writer.enqueue_transaction(partial(_restart, total=0))
+            raise StoreError(f"values in {', '.join(tables)} still have an earlier key")
+
+    async def _scan(self, query: Callable[[sqlite3.Connection], T]) -> T:
+        """Reads on a connection of its own, so that lanes and operators do not wait."""
+        readers = Readers(self._folder)
+        try:
+            await readers.open()
+            return await readers.with_reader(lambda reader: reader.query(query), seconds=SCAN_TIMEOUT_S)
+        finally:
+            await readers.close()
+
+
+async def _run_to_its_end(job: Callable[[], None]) -> None:
+    """A cancelled conversion waits for its thread, which must not write when the store is closed."""
+    running = asyncio.ensure_future(asyncio.to_thread(job))
+    try:
+        await asyncio.shield(running)
+    except asyncio.CancelledError:
+        await asyncio.gather(running, return_exceptions=True)
+        raise
+
+
+def _convert_chunk(transaction: Transaction) -> Position:
+    return row_conversion.convert_chunk(transaction.db)
+
+
+def _restart(transaction: Transaction, total: int) -> None:
+    row_conversion.save_position(transaction.db, Position(total=total))
+
+
+def _remove_old_bytes(db: sqlite3.Connection, folder: Path, keys: StoreKeys) -> None:
+    """Only a new file is certain to have no plain bytes. Senders wait for that, so that a rotation does without."""
+    if NO_KEY in keys.earlier:
+        purge_database(db, folder)
+    else:
+        empty_wal(db)
+
+
+def _end_conversion(db: sqlite3.Connection) -> None:
+    assert isinstance(db, SealingConnection)
+    db.is_converting = False
+    db.execute("PRAGMA secure_delete = FAST").fetchall()
+
+
+def describe_progress(db: sqlite3.Connection, activity: str = "") -> str:
+    """How far the conversion has come; "" when there is none."""
+    keys = key_records.read_keys(db)
+    if not keys.earlier:
+        return ""
+    at = row_conversion.read_position(db)
+    total = at.rows if at.table is None else max(at.total, at.rows + 1)
+    rows = f"{100 * at.rows // total}% ({at.rows} of {total} rows)" if at.total and total else "0%"
+    text = f"converting to the key {keys.current}: {rows}{f', {activity}' if activity else ''}"
+    needed = [name for name in keys.earlier if name != NO_KEY]
+    return f"{text}; keep the key {' and the key '.join(needed)} until it is done" if needed else text

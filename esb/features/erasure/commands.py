@@ -1,0 +1,208 @@
+"""`esb subject`: finds, exports and erases the data of one person, and places legal holds."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+from uuid import uuid4
+
+import click
+
+from esb.cli.client import call_api, describe_absent, load_reachable_config, record_command
+from esb.cli.options import config_option, json_option, table_options, unmask_option
+from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.terminal import print_json, print_line
+from esb.cli.waiting_update import can_ask
+from esb.errors import counted
+
+MAX_ROUNDS: Final = 20
+"""Searches in which each store follows the links of the others."""
+
+_subject_argument = click.argument("subject", metavar="NAME=VALUE")
+_REASON_HELP: Final = "The reason; stored in the journal of actions, without the value."
+
+
+@click.group(epilog="Example: esb subject find customer=4711")
+def subject() -> None:
+    """Find, export or erase the data of one person, named by a business key, or put it under a legal hold.
+
+    Each command ends with 3 when a worker or node was not reached."""
+
+
+def _find(file: Path | None, subject: str) -> Any:
+    """The findings of all stores. One store alone has followed its links itself."""
+    links: list[str] = []
+    for _ in range(MAX_ROUNDS):
+        found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
+        if len(found["stores"]) == 1 or set(found["links"]) <= set(links):
+            return {**found, "links": sorted({*links, *found["links"]})}
+        links = sorted({*links, *found["links"]})
+    raise CommandError("new messages of the subject keep arriving: try again later", 1)
+
+
+def _require_all(*responses: Mapping[str, Any]) -> None:
+    """Ends with 3 when a worker or node is missing in one of the responses."""
+    if missing := dict.fromkeys(line for response in responses for line in describe_absent(response)):
+        raise CommandError("\n".join(["not complete; repeat the command when all can be reached:", *missing]), 3)
+
+
+@subject.command(epilog="Example: esb subject find customer=4711")
+@_subject_argument
+@config_option
+@table_options
+def find(subject: str, file: Path | None, as_json: bool) -> None:
+    """List the messages of a subject, and say what an erasure would do."""
+    found = _find(file, subject)
+    print_response(found, as_json, _print_found)
+    _require_all(found)
+
+
+def _print_found(found: Any) -> None:
+    rows = [
+        [item["id"], item["route"], item["state"], "shared" if item["shared"] else "own", item["stays"]]
+        for item in found["items"]
+    ]
+    print_table(rows, ["id", "route", "state", "whose", "stays because"])
+    for line in _describe(found, "found", "would be dropped"):
+        print_line(line, err=True)
+    for name in found["holds"]:
+        print_line(f"! the subject is under the legal hold {name}", err=True)
+
+
+def _describe(found: Mapping[str, Any], verb: str, dropped: str) -> list[str]:
+    counts = found["counts"]
+    things = [
+        counted(counts["messages"], "own message"), counted(counts["shared"], "shared message"),
+        counted(counts["held"], "held item"), counted(counts["sent_records"], "sent record"),
+        f"the members of {counted(counts['groups'], 'group')}",
+    ]  # fmt: skip
+    lines = [f"{verb}: {', '.join(things)}"]
+    for item in found["targets"]:
+        if item["dropped"]:
+            late = f"; {item['queued']} of them may arrive all the same" if item["queued"] else ""
+            lines.append(f"{dropped}: {counted(item['dropped'], 'delivery', 'deliveries')} to {item['target']}{late}")
+    if counts["waiting"]:
+        rest = "also found, and cannot be erased yet" if verb == "found" else "not erased yet"
+        lines.append(f"{rest}: {counted(counts['waiting'], 'message')}, under a hold or needed by other people")
+    if found["other_spellings"]:
+        lines.append("! other messages have this value in other capitals; they count as another subject")
+    return lines
+
+
+@subject.command(epilog='Example: esb subject export customer=4711 --unmask --why "request of access"')
+@_subject_argument
+@unmask_option
+@config_option
+def export(subject: str, unmask: str | None, file: Path | None) -> None:
+    """Print the own messages of a subject as JSON, with their bodies and all that was sent.
+
+    Messages that have other people's data too are only listed."""
+    found = _find(file, subject)
+    request = {"subject": subject, "links": found["links"], "unmask": unmask}
+    exported = call_api(file, "POST", "/subject/export", request)
+    print_json(exported)
+    _require_all(found, exported)
+
+
+@subject.command(epilog='Example: esb subject erase customer=4711 --reason "request 2026-14" --yes')
+@_subject_argument
+@click.option("--reason", "--why", "reason", default="", help=_REASON_HELP)
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@config_option
+@json_option
+def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool) -> None:
+    """Erase the messages of a subject for good, and print a receipt. Its open deliveries are dropped.
+
+    Ends with 1 when the erasure is not complete yet. The bus accepts nothing while it writes its database anew."""
+    found = _find(file, subject)
+    if found["holds"]:
+        from esb.admin.access.refusal_journal import REQUEST_REFUSED
+
+        reason = f"the subject is under the legal hold {', '.join(found['holds'])}"
+        record_command(load_reachable_config(file)[0], REQUEST_REFUSED, "esb subject erase", reason)
+        raise CommandError(f"C810 nothing is erased: {reason}", 1)
+    if not yes:
+        _confirm(found)
+    request = {"subject": subject, "links": found["links"], "receipt": uuid4().hex[:12], "reason": reason}
+    receipt = call_api(file, "POST", "/subject/erase", request)
+    missing = list(dict.fromkeys([*describe_absent(found), *describe_absent(receipt)]))
+    is_done = not (receipt["counts"]["waiting"] or receipt["not_purged"])
+    print_response({**receipt, "missing": missing, "complete": is_done and not missing}, as_json, _print_receipt)
+    _require_all(found, receipt)
+    if not is_done:
+        raise CommandError("not complete yet: the running bus finishes it as soon as it can; see esb subject holds", 1)
+
+
+def _confirm(found: Mapping[str, Any]) -> None:
+    for line in _describe(found, "found", "would be dropped"):
+        print_line(line, err=True)
+    if not can_ask():
+        raise CommandError("nothing was erased: there is no terminal to ask on; --yes erases without a question", 2)
+    if not click.confirm("Erase this for good?", err=True):
+        raise CommandError("nothing was erased", 1)
+
+
+def _print_receipt(receipt: Any) -> None:
+    state = "complete" if receipt["complete"] else "not complete"
+    print_line(f"receipt {receipt['receipt']}: erasure of a subject by {receipt['key']}, {state}")
+    print_line(f"at {receipt['erased_at']} by {receipt['actor']}, in {', '.join(receipt['stores'])}")
+    lines = _describe(receipt, "erased", "dropped")
+    lines += [f"  {item['id']} of {item['route']}: {item['stays']}" for item in receipt["items"] if item["stays"]]
+    if receipt["journal_records"]:
+        lines.append(f"the value is removed from {counted(receipt['journal_records'], 'record')} of the journal")
+    lines += [f"still in the files of {text}" for text in receipt["not_purged"]]
+    lines += ["not reached:", *(f"  {text}" for text in receipt["missing"])]
+    for line in [*lines, *(f"  {place['name']}: {place['what']}" for place in receipt["not_reached"])]:
+        print_line(line)
+
+
+@subject.command(epilog='Example: esb subject hold customer=4711 --name case-12 --reason "lawsuit"')
+@click.argument("subject", metavar="[NAME=VALUE]", required=False)
+@click.option("--route", metavar="NAME", help="Hold all messages of this route, in place of a subject.")
+@click.option("--name", required=True, help="The name of the hold, such as the number of a case.")
+@click.option("--reason", "--why", "reason", required=True, help=_REASON_HELP)
+@config_option
+@table_options
+def hold(subject: str | None, route: str | None, name: str, reason: str, file: Path | None, as_json: bool) -> None:
+    """Place a legal hold: no erasure, retention or space limit deletes these messages, nor those that come later."""
+    request = {"subject": subject, "route": route, "name": name, "reason": reason}
+    response = call_api(file, "POST", "/subject/hold", request)
+    _show_holds(response, as_json)
+    if subject and not as_json and not any(item["messages"] for item in response["holds"] if item["name"] == name):
+        print_line("! the hold covers no message yet: check the value and its capitals with esb subject find", err=True)
+
+
+@subject.command(epilog="Example: esb subject holds")
+@config_option
+@table_options
+def holds(file: Path | None, as_json: bool) -> None:
+    """List the legal holds, and the erasures that are not complete. Ends with 1 when a store lacks a hold."""
+    _show_holds(call_api(file, "GET", "/subject/holds"), as_json)
+
+
+def _show_holds(response: Any, as_json: bool) -> None:
+    print_response(response, as_json, _print_holds)
+    _require_all(response)
+    if partial := [item["name"] for item in response["holds"] if item["stores"] < response["stores"]]:
+        raise CommandError(f"a worker or node lacks the hold {', '.join(partial)}: place or release it again", 1)
+
+
+def _print_holds(response: Any) -> None:
+    columns = ("name", "on", "messages", "since", "actor", "why")
+    print_table([[item[name] for name in columns] for item in response["holds"]], [*columns[:4], "who", "why"])
+    for item in response["erasures"]:
+        waits = counted(item["messages"], "message") if item["messages"] else "the purge of the files"
+        print_line(f"the erasure with the receipt {item['name']} waits for {waits}")
+
+
+@subject.command(epilog='Example: esb subject release case-12 --reason "the case is closed"')
+@click.argument("hold", metavar="HOLD")
+@click.option("--reason", "--why", "reason", required=True, help="The reason; stored in the journal of actions.")
+@config_option
+@json_option
+def release(hold: str, reason: str, file: Path | None, as_json: bool) -> None:
+    """End a legal hold. Retention and waiting erasures then delete its messages."""
+    response = call_api(file, "POST", "/subject/release", {"name": hold, "reason": reason})
+    print_response(response, as_json, lambda result: print_line(f"released: {result['released']}"))
+    _require_all(response)

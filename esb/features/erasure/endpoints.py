@@ -1,0 +1,61 @@
+"""Endpoints for the data of one person, and for legal holds."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.features.erasure import requests
+from esb.features.erasure.erasing import erase_subject, export_subject, find_subject
+from esb.features.erasure.holding import list_holds, place_hold, release_hold
+
+SUBJECT_ENDPOINTS: Final = (
+    Endpoint(
+        method="POST",
+        path="/subject/find",
+        role="admin",
+        about="The messages of a subject, and what an erasure would do; repeat it while it gives new links",
+        handler=find_subject,
+        request=requests.SubjectRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/export",
+        role="admin",
+        payloads="always",
+        about="The own messages of a subject with their bodies and deliveries",
+        handler=export_subject,
+        request=requests.ExportRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/erase",
+        role="admin",
+        about="Erases the messages of a subject, and gives the receipt",
+        handler=erase_subject,
+        request=requests.EraseRequest,
+    ),
+    Endpoint(
+        method="GET",
+        path="/subject/holds",
+        role="admin",
+        about="The legal holds, and the erasures that are not complete",
+        handler=list_holds,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/hold",
+        role="admin",
+        about="Places a legal hold on the messages of a subject or a route",
+        handler=place_hold,
+        request=requests.HoldRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/release",
+        role="admin",
+        about="Ends a legal hold",
+        handler=release_hold,
+        request=requests.ReleaseHoldRequest,
+    ),
+)

@@ -1,0 +1,154 @@
+"""Erasures and legal holds in one store: the transaction, the parts of a running bus that have its messages in memory,
+and the purge of the files."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
+from contextlib import nullcontext
+from functools import partial
+from math import inf
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.model import Config
+from esb.engine.outbound import Outbound
+from esb.engine.staged.staged_work import StagedWork
+from esb.engine.store.hold_terms import read_held_routes
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.store import Store
+from esb.errors import EsbError, StoreError
+from esb.features.cluster.nodes.receipts import erase_receipts
+from esb.features.erasure.store import erasure, holds, purge
+from esb.features.erasure.store.erasure import Effects, Plan
+from esb.features.erasure.store.family import Sources
+from esb.features.erasure.store.subject import Subject
+from esb.features.erasure.subject_sources import describe_sources
+
+log = logging.getLogger("esb.store")
+
+LIST_INTERVAL_S: Final = 60.0
+"""Seconds between two searches for the messages of the holds. Messages that have ended since are not pruned."""
+FINISH_INTERVAL_S: Final = 900.0
+"""Seconds between two attempts to finish erasures. Each purge holds up the store."""
+PAUSE_FACTOR: Final = 20
+"""After a search for the messages of the holds the next one waits at least this many times as long."""
+
+
+class RunningParts(Struct, frozen=True):
+    outbound: Outbound
+    staged: StagedWork
+
+
+class Outcome(Struct, frozen=True):
+    """`under_way` counts the attempts that ran during the erasure, by target. `not_purged` says why the bytes may still
+    be in the files."""
+
+    plan: Plan
+    effects: Effects
+    under_way: Mapping[str, int]
+    not_purged: str
+
+
+class Erasures:
+    """`running` is None for a stopped bus."""
+
+    def __init__(self, store: Store, running: RunningParts | None = None) -> None:
+        self._store = store
+        self._running = running
+        self._turn = asyncio.Lock()
+        self._list_at = self._finish_at = -inf
+        self._not_purged = ""
+
+    def sources(self, config: Config) -> Sources:
+        return describe_sources(config, self._store.bodies)
+
+    async def erase(
+        self, config: Config, subject: Subject, links: Collection[str], receipt: str, act: OperatorAction
+    ) -> Outcome:
+        """Erases a subject, also when the caller stops waiting. Raises OnHold and StoreError."""
+        sources, uids = self.sources(config), {link[8:] for link in links if link.startswith("receipt:")}
+        change = partial(
+            erasure.erase_subject, sources=sources, subject=subject, links=set(links), receipt=receipt, act=act
+        )
+        return await asyncio.shield(self._run(change, uids))
+
+    async def _run(self, erase: Callable[[Transaction], tuple[Plan, Effects]], uids: Collection[str] = ()) -> Outcome:
+        """`uids` are messages of other nodes, whose receipts are erased too."""
+
+        def change(transaction: Transaction) -> tuple[Plan, Effects]:
+            plan, effects = erase(transaction)
+            effects.sent_records += erase_receipts(transaction, {*uids, *(item.uid for item in plan.erased.values())})
+            return plan, effects
+
+        async with self._turn:
+            async with nullcontext() if self._running is None else self._running.staged.aggregator.turn:
+                plan, effects = await self._store.write(change)
+            under_way = await self._notify(plan, effects)
+            self._not_purged = await self._purge()
+            return Outcome(plan, effects, under_way, self._store.bodies.removal_problem or self._not_purged)
+
+    async def _notify(self, plan: Plan, effects: Effects) -> Counter[str]:
+        """Wakes all that waits for the erased messages. Returns the attempts that have begun before, by target."""
+        if self._running is None:
+            return Counter()
+        outbound = self._running.outbound
+        begun = {name: effects.due.intersection(lane.outcomes.under_way) for name, lane in outbound.lanes.items()}
+        outbound.wake()
+        for member in plan.erased.values():
+            self._running.staged.splitter.notify(member.uid)
+        if rows := [row for some in begun.values() for row in some]:
+            await self._store.write(partial(erasure.mark_maybe_sent, deliveries=rows))
+        return Counter({name: len(some) for name, some in begun.items() if some})
+
+    async def _purge(self) -> str:
+        """Returns the reason why the erased bytes may still be in the database's files; "" when they are gone."""
+        self._finish_at = self._store.clock.now() + FINISH_INTERVAL_S
+        try:
+            await self._store.purge()
+            await self._store.write(purge.mark_purged)
+        except StoreError as error:
+            return str(error)
+        return ""
+
+    async def finish(self, config: Config) -> None:
+        """Erases the messages that erasures have waited for, and repeats a purge that has failed or was interrupted.
+        Raises EsbError while erased bytes may be in the files."""
+        store = self._store
+        store.bodies.remove(())
+        self._forget_deliveries()
+        if store.clock.now() >= self._finish_at and not self._turn.locked():
+            for item in await store.read(erasure.read_unfinished):
+                self._finish_at = store.clock.now() + FINISH_INTERVAL_S
+                plan = await store.query(erasure.plan_rest, self.sources(config), item)
+                if item.subject is not None and (plan.erased or not plan.waiting):
+                    await self._run(partial(erasure.erase_rest, sources=self.sources(config), receipt=item.id))
+                    log.info("erasure %s: %d more messages are erased", item.id, len(plan.erased))
+            if await store.read(purge.is_due):
+                async with self._turn:
+                    self._not_purged = await self._purge()
+        if self._not_purged:
+            raise EsbError(f"erased bytes may still be in the files: {self._not_purged}")
+
+    def _forget_deliveries(self) -> None:
+        """Keeps only the erased deliveries that a lane still has."""
+        erased = self._store.erased_deliveries
+        if erased and self._running is not None:
+            outbound = self._running.outbound
+            windows = outbound.relay.windows.values()
+            if not any(window.reading for window in windows) and not self._turn.locked():
+                erased.intersection_update(row for window in windows for row in window.rows)
+
+    async def list_held(self, config: Config, *, at_once: bool = False) -> None:
+        """Lists the messages that the holds on subjects cover, so that pruning can go on with all others."""
+        store, loop = self._store, asyncio.get_running_loop()
+        now, begun = store.clock.now(), loop.time()
+        if (at_once or now >= self._list_at) and "" in (await store.read(read_held_routes)).values():
+            await store.write(lambda transaction: None)  # all that has ended before `now` is committed behind this
+            covered = await store.query(holds.find_covered, self.sources(config))
+            await store.write(partial(holds.save_covered, covered=covered, at=now))
+            self._list_at = now + max(LIST_INTERVAL_S, PAUSE_FACTOR * (loop.time() - begun))

@@ -1,0 +1,68 @@
+"""The requests about subjects. They are all posted, so that no value stands in an address."""
+
+# No postponed annotations: a TypedDict would not see `Required` in them.
+from typing import Required, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, BusNotRunning, check_name
+from esb.admin.request_types import Action, ActionWithReason
+from esb.admin.store import message_keys
+from esb.engine.store.store import Store
+from esb.features.erasure.erasures import Erasures
+from esb.features.erasure.store.subject import Subject
+
+MAX_SUBJECT_CHARS = 1000
+
+
+class SubjectRequest(Action, total=False):
+    """`subject` is `NAME=VALUE`. `links` are those of the response before: they lead each store to the messages that it
+    has made of those in other stores."""
+
+    subject: Required[str]
+    links: list[str]
+
+
+class ExportRequest(SubjectRequest, total=False):
+    """`unmask` is the reason for showing hidden values, `key` a key of `[bus] unmask`."""
+
+    unmask: str
+    key: str
+
+
+class EraseRequest(SubjectRequest, total=False):
+    """`receipt` is the id under which all stores record the erasure."""
+
+    receipt: str
+
+
+class HoldScope(TypedDict, total=False):
+    subject: str
+    route: str
+
+
+class HoldRequest(ActionWithReason, HoldScope):
+    name: str
+
+
+class ReleaseHoldRequest(ActionWithReason):
+    name: str
+
+
+async def parse_subject(control: ControlBus, text: str) -> Subject:
+    """Raises BadRequest, which does not repeat the value, and UnknownName for a key that neither a route nor a stored
+    message has: a slip must not look like an erasure."""
+    name, _, value = text.partition("=")
+    if not name.strip() or not value.strip() or len(text) > MAX_SUBJECT_CHARS:
+        raise BadRequest(f"name the subject by a business key of up to {MAX_SUBJECT_CHARS} characters: customer=4711")
+    known = require_store(control)[1].sources(control.config).keyed_routes
+    if name not in known and not await control.query(message_keys.has_name, name):
+        check_name("business key", name, known)
+    return Subject(name, value)
+
+
+def require_store(control: ControlBus) -> tuple[Store, Erasures]:
+    """The open store with its erasures. Raises BusNotRunning where it is read-only."""
+    store = control.access.store
+    if store is None:
+        raise BusNotRunning("this request needs the store, which is read-only here")
+    return store, Erasures(store) if control.bus is None else control.bus.erasures

@@ -1,0 +1,332 @@
+"""Erases the messages of a subject in one transaction. Their rows stay without content, so that the accounting balances
+and each outcome can be looked up.
+
+A shared message is erased when it has ended. Until then the erasure is remembered, like one that a hold delays.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.admin.store import message_queries
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store import retention
+from esb.engine.store.outbox import ordering
+from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
+from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import FIRST_REQUEST_NR
+from esb.errors import EsbError
+from esb.features.erasure.store import batch_responses, groups, holds, traces
+from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
+from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
+from esb.message.topic_names import TOPIC_PREFIX, topic_matches
+
+_IN = "(SELECT value FROM json_each(:ids))"
+_UNENDED: Final = (*WAITING_STATES, "dead")
+_DELIVERIES = f"""SELECT d.id, d.target, d.state, d.size, d.line, d.order_key, m.accepted_at,
+d.attempts > 0 OR d.maybe_sent FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE m.id IN {_IN}"""
+_DROP = f"""UPDATE delivery SET state = 'dropped', due = NULL, error = '{ERASED}', fingerprint = NULL, line = NULL,
+ended_at = ? WHERE id = ?"""
+_BLANK_DELIVERIES = f"""UPDATE delivery SET params = NULL, order_key = NULL, fingerprint = NULL, batch = '',
+error = iif(error = '', '', '{ERASED}'), note = '' WHERE message IN {_IN}"""
+_BLANK_MESSAGE = f"""UPDATE message SET state = ?, reason = ?, closed_at = coalesce(closed_at, ?), stage = '', open = 0,
+fingerprint = NULL, headers = NULL, source = NULL, keys = NULL, trace = NULL, caller = iif({IS_PROBE}, caller, '')
+WHERE id = ?"""
+_WAITS = """SELECT body IS NOT NULL, open > 0 OR EXISTS (SELECT 1 FROM message WHERE parent = m.id AND stage <> ''),
+EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
+_BEHIND = """SELECT s.pattern FROM event e JOIN subscription s ON s.live = 1 AND s.position < e.seq
+WHERE e.message = ?"""
+_BATCH_MATES = f"""SELECT o.message, o.target, o.state,
+o.state = 'forwarded' OR o.maybe_sent OR o.crashes OR (o.state = 'due' AND o.attempts = 0)
+FROM delivery d JOIN delivery o ON o.batch = d.batch AND o.target = d.target WHERE d.message = ? AND d.batch <> ''
+AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 'parked', 'dead')"""
+"""The members of the open batches of a message, each with whether the target may have it. A batch is saved when its
+first attempt begins."""
+_ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND (stage GLOB 'remote:*'
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND nr >= {FIRST_REQUEST_NR} AND state IN {_UNENDED}))"""
+
+
+class OnHold(EsbError):
+    """A legal hold stops the erasure."""
+
+    code = "C810"
+
+
+class Plan(Struct, frozen=True):
+    """The messages that an erasure concerns: those that can be erased now, and the reason of each that stays."""
+
+    family: Family
+    erased: dict[int, Member]
+    waiting: dict[int, tuple[Member, str]]
+    coverage: holds.Coverage = holds.Coverage()
+
+
+class Effects(Struct, kw_only=True):
+    """Counts of an erasure. `dropped` are the deliveries that it ends, `received` those that a target has or may have,
+    `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory,
+    `asking` the messages whose requests have not ended, `responses_on_hold` the responses to batches that stay."""
+
+    sent_records: int = 0
+    held: int = 0
+    groups: int = 0
+    journal: int = 0
+    responses_on_hold: int = 0
+    dropped: Counter[str] = msgspec.field(default_factory=Counter)
+    received: Counter[str] = msgspec.field(default_factory=Counter)
+    queued: Counter[str] = msgspec.field(default_factory=Counter)
+    due: set[int] = set()
+    asking: list[Member] = []
+
+
+class Unfinished(Struct, frozen=True):
+    """An erasure that waits for messages. Without any it has no subject, and only the files are still to be purged."""
+
+    id: str
+    subject: Subject | None = None
+    own: Sequence[int] = ()
+    shared: Sequence[int] = ()
+    wholes: Sequence[int] = ()
+
+
+_decode = msgspec.msgpack.Decoder(Unfinished).decode
+
+
+def read_unfinished(db: sqlite3.Connection) -> list[Unfinished]:
+    return [_decode(about) for (about,) in db.execute("SELECT about FROM erasure ORDER BY id")]
+
+
+def find_holds(db: sqlite3.Connection, subject: Subject) -> list[str]:
+    """The names of the holds on this subject."""
+    held = [(hold.name, hold.subject) for hold in holds.read_holds(db) if hold.subject is not None]
+    return [name for name, other in held if _is_same(subject, other)]
+
+
+def _is_same(subject: Subject, other: Subject | None) -> bool:
+    return other is not None and other.name == subject.name and other.value in subject.spellings
+
+
+def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]) -> Plan:
+    """All messages of the subject, with those that earlier erasures wait for."""
+    search = FamilySearch(db, sources, subject)
+    search.add_keyed()
+    for link in links:
+        search.follow(link)
+    for item in read_unfinished(db):
+        if _is_same(subject, item.subject):
+            search.add_known(item.own, item.shared, item.wholes)
+    return _decide(db, sources, search.finish())
+
+
+def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Plan:
+    """The messages that an erasure waits for, with all that is made of them. Later messages of the subject stay."""
+    if item.subject is None:
+        return Plan(Family(), {}, {})
+    search = FamilySearch(db, sources, item.subject)
+    search.add_known(item.own, item.shared, item.wholes)
+    return _decide(db, sources, search.finish())
+
+
+def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
+    members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
+    if not members:
+        return Plan(family, {}, {})
+    plan = Plan(family, {}, {}, holds.read_coverage(db, sources))
+    in_groups = groups.read_members(db)
+    for item in members:
+        if hold := plan.coverage.find_hold(item.row, item.route):
+            why = f"legal hold {hold}"
+        elif item.row in family.own:
+            why = _find_batch(db, sources, item, family)
+        else:
+            why = _find_wait(db, sources, item, in_groups)
+        if why:
+            plan.waiting[item.row] = (item, why)
+        else:
+            plan.erased[item.row] = item
+    return plan
+
+
+def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
+    """The reason why an own message stays; "" when it does not. A target recognises the repeat of a batch only when it
+    is unchanged, and may give the results of the first attempt by their places. The store does not show whether a later
+    attempt is under way."""
+    mates = db.execute(_BATCH_MATES, (member.row,)).fetchall()
+    by_place = sources.answering_by_place
+    is_fixed = any(may_have or (state == "due" and target in by_place) for _, target, state, may_have in mates)
+    if is_fixed and any(row not in family.own for row, *_ in mates):
+        return "a target may have it in a batch with messages of other people"
+    return ""
+
+
+def _find_wait(db: sqlite3.Connection, sources: Sources, member: Member, in_groups: Collection[int]) -> str:
+    """The reason why other people still need a shared message; "" when they do not."""
+    has_body, is_open, has_held = db.execute(_WAITS, (member.row,)).fetchone()
+    if has_held or member.state in HELD_STATES:
+        return "it is held: release or discard it"
+    if member.row in in_groups:
+        return "it is in an open group"
+    topic = member.route.removeprefix(TOPIC_PREFIX)
+    if any(topic_matches(pattern, topic) for (pattern,) in db.execute(_BEHIND, (member.row,))):
+        return "a subscriber does not have it yet"
+    if is_open:
+        return "it is not delivered yet"
+    return "a reference may fetch it until `retain.body` ends" if has_body and member.route in sources.referring else ""
+
+
+def count_effects(db: sqlite3.Connection, plan: Plan) -> Effects:
+    """The effects that the erasure will have, without those on groups and journal."""
+    given = _ids(plan.erased)
+    effects = Effects(
+        held=db.execute(f"SELECT count(*) FROM held WHERE target = '' AND id IN {_IN}", given).fetchone()[0]
+    )
+    query = f"SELECT count(*) FROM sent WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN})"
+    effects.sent_records = db.execute(query, given).fetchone()[0]
+    query = f"SELECT count(*) FROM (SELECT DISTINCT round, step FROM item WHERE message IN {_IN})"
+    effects.groups = db.execute(query, given).fetchone()[0]
+    effects.asking = [plan.erased[row] for (row,) in db.execute(_ASKING, given)]
+    for row, target, state, *_, was_tried in db.execute(_DELIVERIES, given):
+        effects.held += state in ("dead", "parked")
+        for counts, applies in (
+            (effects.dropped, state in _UNENDED),
+            (effects.received, was_tried),
+            (effects.queued, state == "forwarded"),
+        ):
+            counts.update([target] * bool(applies))
+        if state in WAITING_STATES:
+            effects.due.add(row)
+    return effects
+
+
+def erase_subject(
+    transaction: Transaction,
+    sources: Sources,
+    subject: Subject,
+    links: Collection[str],
+    receipt: str,
+    act: OperatorAction,
+) -> tuple[Plan, Effects]:
+    """Erases what the store has of a subject. Raises OnHold."""
+    db = transaction.db
+    if names := find_holds(db, subject):
+        raise OnHold(f"nothing is erased: the subject is under the legal hold {', '.join(names)}")
+    plan = plan_erasure(db, sources, subject, links)
+    for item in read_unfinished(db):
+        if _is_same(subject, item.subject):
+            db.execute("DELETE FROM erasure WHERE id = ?", (item.id,))
+    traces.erase_copied_keys(db, links)
+    journal = traces.erase_from_journal(transaction, subject, {item.uid for item in plan.erased.values()}, act.actor)
+    effects = _apply(transaction, subject, plan, receipt, act)
+    effects.journal = journal
+    return plan, effects
+
+
+def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tuple[Plan, Effects]:
+    """Continues an erasure that has waited for messages."""
+    waiting = [item for item in read_unfinished(transaction.db) if item.id == receipt]
+    if not waiting or waiting[0].subject is None:
+        return Plan(Family(), {}, {}), Effects()
+    plan, act = plan_rest(transaction.db, sources, waiting[0]), OperatorAction(what="erase", actor="bus")
+    return plan, _apply(transaction, waiting[0].subject, plan, receipt, act)
+
+
+def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str, act: OperatorAction) -> Effects:
+    db, rows, own = transaction.db, list(plan.erased), plan.family.own
+    effects = count_effects(db, plan)
+    own_keys = _read_keys(db, [row for row in rows if row in own])
+    effects.groups = groups.erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
+    effects.responses_on_hold = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
+    traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
+    _end_deliveries(transaction, rows)
+    retention.delete_bodies(transaction, rows)
+    retention.delete_names(db, rows)
+    for member in plan.erased.values():
+        traces.erase_keys(db, member, is_own=member.row in own)
+        _end_message(transaction, member)
+    transaction.erased_deliveries = effects.due
+    _save_rest(db, subject, plan, receipt)
+    counts = f"{len(rows)} erased, {len(plan.waiting)} kept, {effects.dropped.total()} deliveries dropped"
+    log_action(transaction, act, f"subject by {subject.name}, receipt {receipt}: {counts}")
+    return effects
+
+
+def _read_keys(db: sqlite3.Connection, rows: Sequence[int]) -> set[tuple[str, str]]:
+    """Name and value of all business keys of these messages."""
+    found = db.execute(f"SELECT keys FROM message WHERE id IN {_IN}", _ids(rows))
+    pairs = [pair for (keys,) in found for pair in unpack_keys(keys).items()]
+    return {(name, item) for name, value in pairs for item in ([value] if isinstance(value, str) else value) if item}
+
+
+def _is_own_key(
+    db: sqlite3.Connection, subject: Subject, keys: Collection[tuple[str, str]], own: Collection[int], key: str
+) -> bool:
+    """Whether the key of a group is the subject's value, or a business key that only its own messages have."""
+    if key in subject.spellings or (len(subject.value) >= MIN_DISTINCT_CHARS and subject.is_in(key)):
+        return True
+    named = [f"{name}={value}" for name, value in keys if value == key]
+    found = (item for text in named for item in message_queries.messages(db, key=text, limit=len(own) + 1))
+    return bool(named) and all(item.row in own for item in found)
+
+
+def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
+    """Drops the deliveries that wait or are dead, lets the next ones of their order keys go on, and blanks all."""
+    db, given = transaction.db, _ids(messages)
+    lines: dict[tuple[str, str], None] = {}
+    forwarded: list[int] = []
+    for row, target, state, size, line, key, accepted_at, _ in db.execute(_DELIVERIES, given).fetchall():
+        if state in _UNENDED:
+            db.execute(_DROP, (transaction.now, row))
+            forwarded += [row] if state == "forwarded" else []
+            transaction.entries.change_state(target, accepted_at, size, state, "dropped")
+        if line is not None:
+            lines[target, key] = None
+    db.execute(f"UPDATE delivery SET line = NULL WHERE message IN {_IN} AND line IS NOT NULL", given)
+    for target, key in lines:
+        ordering.wake_head(transaction, target, key)
+    db.execute(_BLANK_DELIVERIES, given)
+    mark_maybe_sent(transaction, forwarded)
+    query = f"UPDATE attempt SET params = NULL WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN})"
+    db.execute(query, given)
+
+
+def _end_message(transaction: Transaction, member: Member) -> None:
+    """Blanks the row of a message. One that is open or held ends as dropped."""
+    state = member.state
+    if state == "open" or state in HELD_STATES:
+        (accepted_at,) = transaction.db.execute(
+            "SELECT accepted_at FROM message WHERE id = ?", (member.row,)
+        ).fetchone()
+        if state != "open":
+            transaction.entries.add_message(member.route, accepted_at, state, -1)
+        transaction.entries.add_message(member.route, accepted_at, state := "dropped")
+        if member.made != "source":
+            transaction.reply_notices.append((member.row, None, ""))
+    transaction.db.execute(_BLANK_MESSAGE, (state, ERASED, transaction.now, member.row))
+
+
+def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:
+    rest, family = Unfinished(receipt), plan.family
+    if plan.waiting:
+        own, shared = ([row for row in plan.waiting if row in rows] for rows in (family.own, family.shared))
+        rest = Unfinished(receipt, subject, own, shared, sorted(family.wholes))
+    about = msgspec.msgpack.encode(rest)
+    db.execute(
+        "REPLACE INTO erasure (id, about, is_purged, waits) VALUES (?, ?, 0, ?)", (receipt, about, len(plan.waiting))
+    )
+
+
+def mark_maybe_sent(transaction: Transaction, deliveries: Collection[int]) -> None:
+    """Notes that dropped deliveries were under way, or with the broker."""
+    query = f"UPDATE delivery SET maybe_sent = 1, note = '{MAYBE_SENT_NOTE}' WHERE id IN {_IN}"
+    transaction.db.execute(query, _ids(deliveries))
+
+
+def _ids(rows: Collection[int] | Mapping[int, object]) -> dict[str, str]:
+    return {"ids": msgspec.json.encode(list(rows)).decode()}

@@ -1,0 +1,298 @@
+"""Finds the messages that have data of a subject. Never writes.
+
+A message is the subject's own when it has the key with no other value, or is made of own messages only. It is shared
+when it may have other people's data too: the file of which a part has the key, or a group with one such member.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
+
+from esb.admin.store import message_queries
+from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
+from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.errors import StoreError
+from esb.features.cluster.store.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
+from esb.features.erasure.store.subject import ERASED, Subject
+from esb.message.value_rules import usual_spellings
+
+_GATHERED_INTO: Final = re.compile(r"gathered into (\S+)$")
+MAX_SEARCHED_BYTES: Final = 64_000_000
+"""A larger body without the key is not searched for the value."""
+
+_MEMBER = "SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, m.reason, m.body FROM message m"
+_CONTENT = f"""SELECT m.headers, m.source, {body_table.content()}, b.size FROM message m
+LEFT JOIN body b ON b.id IN (m.body, m.edited) WHERE m.id = ?"""
+_WITHOUT_KEYS = f"""{_MEMBER} WHERE (m.state IN {(*HELD_STATES, "dropped")} OR m.stage <> '')
+AND m.made IN ('source', 'route', 'part')"""
+_GATHERED_PARTS = f"{_MEMBER} JOIN message p ON p.id = m.parent WHERE p.parent = ? AND m.made = 'gathered'"
+_TO_KEY_OWNER = f"SELECT target, nr, round FROM delivery WHERE message = ? AND target GLOB '{KEY_OWNER_PREFIX}*'"
+
+
+class Sources(Struct, frozen=True):
+    """The means to read the content of a store. `keyed_routes` are the routes whose messages get each key, by its name,
+    there or in a later route; `splitting_routes` those whose parts get it; `subscribers` the routes that read topics,
+    `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`. With
+    `keys_by_value` the key 100.0 is the key 100."""
+
+    bodies: BodyFiles
+    keyed_routes: dict[str, set[str]] = {}
+    subscribers: Collection[str] = ()
+    referring: Collection[str] = ()
+    splitting_routes: dict[str, set[str]] = {}
+    answering_by_place: Collection[str] = ()
+    keys_by_value: bool = False
+
+    def spellings_of(self, subject: Subject) -> set[str]:
+        """The texts under which the subject's key may be stored."""
+        return subject.spellings.union(usual_spellings(subject.value) if self.keys_by_value else ())
+
+
+class Member(NamedTuple):
+    """A message. `values` are those of the subject's key; None when it has no key of that name."""
+
+    row: int
+    uid: str
+    made: str
+    route: str
+    state: str
+    parent: int | None
+    values: frozenset[str] | None
+    reason: str
+    is_erased: bool
+
+
+class Family(Struct, frozen=True):
+    """The messages of a subject by their rows. `links` lead another store to the messages that it has made of these.
+    `wholes` are the rows of split messages of which the subject's parts are known."""
+
+    own: dict[int, Member] = {}
+    shared: dict[int, Member] = {}
+    wholes: set[int] = set()
+    links: set[str] = set()
+
+
+def find_family(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Iterable[str] = ()) -> Family:
+    """All messages of the subject. `links` are those of its families in other stores."""
+    search = FamilySearch(db, sources, subject)
+    search.add_keyed()
+    for link in links:
+        search.follow(link)
+    return search.finish()
+
+
+class FamilySearch:
+    """Goes from the messages with the key up to their origins, and then from all of these down."""
+
+    def __init__(self, db: sqlite3.Connection, sources: Sources, subject: Subject) -> None:
+        self._db = db
+        self._sources = sources
+        self._subject = subject
+        self._spellings = sources.spellings_of(subject)
+        self._splitting = sources.splitting_routes.get(subject.name, ())
+        self._family = Family()
+        self._upward: list[Member] = []
+        self._downward: list[Member] = []
+        self._followed: set[str] = set()
+        self._own_members: Counter[str] = Counter()
+
+    def add_keyed(self) -> None:
+        """Adds the messages with the key, and those that name the value and have not got their keys."""
+        name = self._subject.name
+        for value in self._spellings:
+            for row in message_queries.messages(self._db, key=f"{name}={value}", limit=-1):
+                for member in filter(self._has_value, self._read("WHERE m.id = ?", row.row)):
+                    self._add_with_origins(member, is_own=True)
+        if routes := self._sources.keyed_routes.get(name):
+            for member in self._select(_WITHOUT_KEYS):
+                lacks_key = member.route in (self._splitting if member.made == "part" else routes)
+                if lacks_key and member.values is None and self._names_value(member):
+                    self._add_with_origins(member, is_own=False)
+                    if member.route in self._splitting:
+                        self._family.wholes.add(member.row)
+
+    def add_known(self, own: Iterable[int], shared: Iterable[int], wholes: Iterable[int]) -> None:
+        """Adds the rows of an earlier search, without their origins."""
+        self._family.wholes.update(wholes)
+        for rows, is_own in ((own, True), (shared, False)):
+            for member in (member for row in rows for member in self._read("WHERE m.id = ?", row)):
+                self._add(member, is_own=is_own)
+
+    def follow(self, link: str) -> None:
+        """Adds the messages that a link names: `KIND:UID`. Other kinds than these are ignored."""
+        if link in self._followed:
+            return
+        self._followed.add(link)
+        kind, _, uid = link.partition(":")
+        if kind in ("own-event", "shared-event"):
+            for member in self._subscribed.get(uid, ()):
+                self._add_copy(member, is_own=kind == "own-event")
+        for member in self._read("WHERE m.uid = ?", uid) if kind in ("own", "shared", "origin") else ():
+            if kind == "origin":
+                self._add_with_origins(member, is_own=False)
+            else:
+                self._add_copy(member, is_own=kind == "own")
+
+    def finish(self) -> Family:
+        """Origins come first: they decide which parts of a whole are of other people."""
+        while self._upward or self._downward:
+            if self._upward:
+                self._add_origins(self._upward.pop())
+            else:
+                self._add_successors(self._downward.pop())
+        return self._family
+
+    def _add(self, member: Member, *, is_own: bool) -> None:
+        own, shared = self._family.own, self._family.shared
+        is_own = is_own and (member.values or frozenset()) <= self._spellings and not self._has_others(member)
+        if member.row in own or (member.row in shared and not is_own):
+            return
+        shared.pop(member.row, None)
+        (own if is_own else shared)[member.row] = member
+        self._downward.append(member)
+        if is_own and (group := _group_of(member)):
+            self._own_members[group] += 1
+
+    def _add_with_origins(self, member: Member, *, is_own: bool) -> None:
+        self._add(member, is_own=is_own)
+        if (mark := f"up:{member.row}") not in self._followed:
+            self._followed.add(mark)
+            self._upward.append(member)
+
+    def _add_copy(self, member: Member, *, is_own: bool) -> None:
+        """Adds a message that is made of one of the family, unless it is only another person's."""
+        if self._has_value(member):
+            self._add(member, is_own=True)
+        elif member.values is None or (is_own and member.made != "part") or self._names_value(member):
+            self._add(member, is_own=is_own)
+
+    def _link(self, link: str) -> None:
+        self._family.links.add(link)
+        self.follow(link)
+
+    def _add_origins(self, member: Member) -> None:
+        origins = [] if member.parent is None else self._read("WHERE m.id = ?", member.parent)
+        if member.made == "gathered" and (members := self._gathered.get(member.uid)):
+            origins = [item for item in members if self._has_value(item) or self._names_value(item)]
+            origins = origins or [item for item in members if item.values is None]
+        elif member.made == "part" and member.parent is not None:
+            self._family.wholes.add(member.parent)
+        elif member.made == "source" and (event := self._source_of(member.row).get("event")):
+            self._link(f"origin:{event}")
+        for origin in origins:
+            self._add_with_origins(origin, is_own=False)
+
+    def _add_successors(self, member: Member) -> None:
+        is_own = member.row in self._family.own
+        kind, has_known_parts = "own" if is_own else "shared", not is_own and member.row in self._family.wholes
+        has_only_value = member.values is not None and member.values <= self._spellings
+        for child in self._read("WHERE m.parent = ?", member.row):
+            if child.made == "part" and has_known_parts and child.values is None:
+                if not self._is_of_another(child) and (has_only_value or self._names_value(child)):
+                    self._add(child, is_own=False)
+            elif child.made != "gathered":
+                self._add_copy(child, is_own=is_own)
+            elif member.state != "gathered":  # it has the headers of this message, and the items of others
+                self._add(child, is_own=is_own and member.state == "split")
+        if has_known_parts:  # its message has the reason of a part that failed
+            for made in filter(self._names_value, self._select(_GATHERED_PARTS, member.row)):
+                self._add(made, is_own=False)
+        for made in self._read("WHERE m.uid = ?", group) if (group := _group_of(member)) else ():
+            count = self._source_of(made.row).get("gathered", {}).get("count")
+            self._add(made, is_own=self._own_members[made.uid] == count)
+        if member.made == "event":
+            self._link(f"{kind}-event:{member.uid}")
+        for target, nr, round_ in self._db.execute(_TO_KEY_OWNER, (member.row,)).fetchall():
+            self._link(f"{kind}:{forwarded_id(message_queries.delivery_id(member.uid, target, nr, round_))}")
+
+    def _has_value(self, member: Member) -> bool:
+        return not self._spellings.isdisjoint(member.values or ())
+
+    def _has_others(self, member: Member) -> bool:
+        """Whether a message has data of other people whatever its key: its parts get keys of their own, or it is a
+        copy of a group with such members."""
+        if member.made not in ("part", "gathered") and member.route in self._splitting:
+            return True
+        origin = member
+        while origin.made not in ("part", "gathered") and origin.parent is not None:
+            found = self._read("WHERE m.id = ?", origin.parent)
+            if not found or found[0].row in self._family.own:
+                return False
+            origin = found[0]
+        if origin.made != "gathered" or (origin is member and member.values is None):
+            return False
+        count: int | None = self._source_of(origin.row).get("gathered", {}).get("count")
+        return count != sum(map(self._is_of_subject, self._gathered.get(origin.uid, ())))
+
+    def _is_of_subject(self, member: Member) -> bool:
+        return self._names_value(member) if member.values is None else member.values <= self._spellings
+
+    def _is_of_another(self, part: Member) -> bool:
+        """Whether a part was handed to a route in which it has the key of another person."""
+        keyed = [child for child in self._read("WHERE m.parent = ?", part.row) if child.values is not None]
+        return bool(keyed) and not any(map(self._has_value, keyed))
+
+    def _names_value(self, member: Member) -> bool:
+        """Whether the value is in the message. A part with another person's key is judged by its key alone."""
+        if member.made == "part" and member.values is not None:
+            return False
+        return any(
+            self._subject.is_in([unpack_values(headers), unpack_values(source), data])
+            or (file is not None and size <= MAX_SEARCHED_BYTES and self._file_names_value(file))
+            for headers, source, data, file, size in self._db.execute(_CONTENT, (member.row,)).fetchall()
+        )
+
+    def _file_names_value(self, file: str) -> bool:
+        try:
+            return self._subject.is_in(self._sources.bodies.read(file))
+        except StoreError:  # it was pruned just now
+            return False
+
+    def _source_of(self, row: int) -> dict[str, Any]:
+        (source,) = self._db.execute("SELECT source FROM message WHERE id = ?", (row,)).fetchone() or (None,)
+        return unpack_values(source)
+
+    @cached_property
+    def _gathered(self) -> dict[str, list[Member]]:
+        """The members of each group, by the uid of its message."""
+        groups: defaultdict[str, list[Member]] = defaultdict(list)
+        for member in self._select(f"{_MEMBER} WHERE m.state = 'gathered'"):
+            groups[_group_of(member)].append(member)
+        return groups
+
+    @cached_property
+    def _subscribed(self) -> dict[str, list[Member]]:
+        """The messages of subscribers, by the uid of their event."""
+        events: defaultdict[str, list[Member]] = defaultdict(list)
+        for route in self._sources.subscribers:
+            for member in self._select(f"{_MEMBER} WHERE m.made = 'source' AND m.route = ?", route):
+                events[str(self._source_of(member.row).get("event"))].append(member)
+        return events
+
+    def _read(self, condition: str, value: object) -> list[Member]:
+        return list(self._select(f"{_MEMBER} {condition}", value))
+
+    def _select(self, query: str, *values: object) -> Iterator[Member]:
+        for row, uid, made, route, state, parent, keys, reason, body in self._db.execute(query, values):
+            found = unpack_keys(keys).get(self._subject.name)
+            is_erased = reason == ERASED and keys is None and body is None  # a case may drop with this reason too
+            yield Member(row, uid, made, route, state, parent, _as_set(found), reason, is_erased)
+
+
+def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:
+    """An empty value names nobody."""
+    return frozenset(filter(None, [value] if isinstance(value, str) else value or ())) or None
+
+
+def _group_of(member: Member) -> str:
+    """The uid of the message into which this one is gathered; "" for none."""
+    found = _GATHERED_INTO.search(member.reason) if member.state == "gathered" else None
+    return "" if found is None else found[1]

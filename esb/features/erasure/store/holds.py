@@ -1,0 +1,106 @@
+"""Legal holds: the messages of a subject or of a route, which nothing may delete."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Iterable, Mapping
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.erasure.store.family import Sources, find_family
+from esb.features.erasure.store.subject import Subject
+
+MAX_HOLDS = 100
+"""Each hold on a subject costs a search of the store once a minute."""
+
+
+class Hold(Struct, frozen=True, kw_only=True):
+    """A hold on the messages of a `subject`, or else of a `route`."""
+
+    name: str
+    route: str = ""
+    subject: Subject | None = None
+    actor: str = ""
+    why: str = ""
+    since: float = 0.0
+
+
+class Coverage(Struct, frozen=True):
+    """The name of a hold for each message row and each route that has one."""
+
+    messages: Mapping[int, str] = {}
+    routes: Mapping[str, str] = {}
+
+    def find_hold(self, message: int, route: str) -> str:
+        return self.messages.get(message) or self.routes.get(route, "")
+
+
+_decode = msgspec.msgpack.Decoder(Hold).decode
+
+
+def read_holds(db: sqlite3.Connection) -> list[Hold]:
+    """All holds by name; none in a store before its migration."""
+    if not _is_migrated(db):
+        return []
+    return [_decode(about) for (about,) in db.execute("SELECT about FROM legal_hold ORDER BY name")]
+
+
+def save_hold(transaction: Transaction, hold: Hold) -> None:
+    """Adds a hold. One on a subject stops all pruning until `save_covered` has listed its messages."""
+    about = msgspec.msgpack.encode(hold)
+    transaction.db.execute(
+        "INSERT INTO legal_hold (name, route, about) VALUES (?, ?, ?)", (hold.name, hold.route, about)
+    )
+
+
+def import_holds(transaction: Transaction, found: Iterable[Hold]) -> None:
+    """Adds the holds of other stores that this one lacks."""
+    known = {hold.name for hold in read_holds(transaction.db)}
+    for hold in {hold.name: hold for hold in found if hold.name not in known}.values():
+        save_hold(transaction, hold)
+
+
+def delete_hold(transaction: Transaction, name: str) -> bool:
+    """Ends a hold. False when there is none of this name."""
+    transaction.db.execute("DELETE FROM on_hold WHERE hold = ?", (name,))
+    return transaction.db.execute("DELETE FROM legal_hold WHERE name = ?", (name,)).rowcount > 0
+
+
+def find_covered(db: sqlite3.Connection, sources: Sources) -> dict[Hold, set[int]]:
+    """The rows of the messages that each hold on a subject covers: all that an erasure would concern."""
+    holds = read_holds(db)
+    families = {hold: find_family(db, sources, hold.subject) for hold in holds if hold.subject is not None}
+    return {hold: {*family.own, *family.shared} for hold, family in families.items()}
+
+
+def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:
+    """All that is under a hold now, whether it is listed yet or not."""
+    messages = {row: hold.name for hold, rows in find_covered(db, sources).items() for row in rows}
+    messages |= dict(db.execute("SELECT message, hold FROM on_hold").fetchall())
+    return Coverage(messages, {hold.route: hold.name for hold in read_holds(db)})
+
+
+def save_covered(transaction: Transaction, covered: Mapping[Hold, Collection[int]], at: float) -> None:
+    """Lists the messages of holds. Pruning may delete all others that have ended before `at`. A listed message stays
+    listed until the end of its hold."""
+    db = transaction.db
+    for hold in covered.keys() & read_holds(db):
+        db.execute("UPDATE legal_hold SET checked = ? WHERE name = ?", (at, hold.name))
+        db.executemany("INSERT OR IGNORE INTO on_hold VALUES (?, ?)", [(row, hold.name) for row in covered[hold]])
+
+
+def count_covered(db: sqlite3.Connection, hold: Hold) -> int:
+    """The number of messages under a hold."""
+    query = "message WHERE route = ?" if hold.subject is None else "on_hold WHERE hold = ?"
+    return int(db.execute(f"SELECT count(*) FROM {query}", (hold.route or hold.name,)).fetchone()[0])
+
+
+def count_waiting(db: sqlite3.Connection) -> list[tuple[str, int]]:
+    """The erasures that are not complete, each with the number of messages that it waits for."""
+    return db.execute("SELECT id, waits FROM erasure ORDER BY id").fetchall() if _is_migrated(db) else []
+
+
+def _is_migrated(db: sqlite3.Connection) -> bool:
+    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'legal_hold'").fetchone() is not None

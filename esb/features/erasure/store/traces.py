@@ -1,0 +1,96 @@
+"""Removes what erased messages have left outside their own rows: keys, responses, examples and reasons."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from esb.engine.store import journal_chain
+from esb.engine.store.encryption.key_names import read_names, stored_name, stored_names
+from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.erasure.store.family import Family, Member
+from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
+from esb.features.replay import replay_runs
+
+_REQUESTS = ("view payloads", "refused login", "refused request")
+"""The kinds of records whose object has the path of a request, such as `/trace/KEY`."""
+
+_IN = "(SELECT value FROM json_each(:listed))"
+_KEYS = f"""SELECT scope, key FROM ledger WHERE message IN (:uid, 'faulty:' || :uid) AND {IS_KEY}
+UNION SELECT scope, key FROM ledger WHERE message_row = :row"""
+_SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
+
+
+def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Member]) -> set[str]:
+    """The links to what other nodes have of these messages: their receipts, and their copies of idempotency keys."""
+    if db.execute("SELECT 1 FROM keyring UNION ALL SELECT 1 FROM delivery WHERE holder IS NOT NULL").fetchone() is None:
+        return set()
+    links = {f"receipt:{item.uid}" for item in erased.values() if db.execute(_SENT_ELSEWHERE, (item.row,)).fetchone()}
+    own = [item for item in erased.values() if item.row in family.own]
+    return links | {_key_link(*key) for item in own for key in _read_keys(db, item)}
+
+
+def _read_keys(db: sqlite3.Connection, member: Member) -> list[tuple[str, str]]:
+    return read_names(db, _KEYS, {"uid": member.uid, "row": member.row})
+
+
+def _key_link(scope: str, key: str) -> str:
+    plain = msgspec.json.encode([scope, key])
+    return f"key:{hashlib.sha256(plain).hexdigest()}"
+
+
+def erase_keys(db: sqlite3.Connection, member: Member, *, is_own: bool) -> None:
+    """Deletes the idempotency keys and source message ids of a message. A shared one keeps them, so that the other
+    people's rows are not sent twice, and loses the stored reply or reason."""
+    for scope, key in _read_keys(db, member):
+        name = stored_name(db, (scope, key))
+        if is_own:
+            db.execute("DELETE FROM ledger WHERE scope = ? AND key = ?", name)
+            db.execute("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_name(db, (scope, key), "keyring"))
+        else:
+            column = "sha256" if scope.startswith("faulty:") else "answer_body"
+            db.execute(f"UPDATE ledger SET {column} = NULL WHERE scope = ? AND key = ?", name)
+
+
+def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
+    """Deletes this node's copies of the keys that other nodes erase."""
+    if any(link.startswith("key:") for link in links):
+        found = [key for key in read_names(db, "SELECT scope, key FROM keyring") if _key_link(*key) in links]
+        db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_names(db, found, "keyring"))
+
+
+def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:
+    """Deletes the responses and reasons in comparisons of targets, acknowledgements and replays."""
+    db, given = transaction.db, _listed(uids)
+    db.execute(f"DELETE FROM heard WHERE message IN {_IN}", given)
+    db.execute(f"UPDATE comparison SET example = '' WHERE message IN {_IN}", given)
+    answered = db.execute("SELECT id, messages FROM awaited WHERE reason <> ''").fetchall()
+    named = [(ERASED, name) for name, messages in answered if any(uid in uids for uid in messages.split())]
+    db.executemany("UPDATE awaited SET reason = ? WHERE id = ?", named)
+    replay_runs.replace_reasons(transaction, uids, ERASED)
+
+
+def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collection[str], actor: str) -> int:
+    """Removes the value from the reasons that people have given, and from the paths of views and refused requests.
+    Returns the number of records. A short value is in many reasons by chance, and is removed only from those about
+    these messages."""
+    count, condition = 0, f"(why <> '' OR what IN {_REQUESTS}) AND NOT {journal_chain.IS_CHAIN_ACTION}"
+    for item in journal_chain.read_records(transaction.db, condition):
+        is_distinct = len(subject.value) >= MIN_DISTINCT_CHARS
+        has_reason = subject.is_in(item.why) and (is_distinct or item.object.partition(" ")[2][:36] in uids)
+        has_path = item.what in _REQUESTS and subject.is_in(item.object)
+        has_path = has_path and (is_distinct or f"/{subject.value} " in f"{item.object} ")
+        if has_reason or has_path:
+            object = subject.removed_from(item.object) if has_path else item.object
+            why = subject.removed_from(item.why) if has_reason else item.why
+            journal_chain.redact_record(transaction, item.row, object, why, actor)
+            count += 1
+    return count
+
+
+def _listed(items: Collection[object]) -> dict[str, str]:
+    return {"listed": msgspec.json.encode(list(items)).decode()}

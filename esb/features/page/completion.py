@@ -1,0 +1,65 @@
+"""Adds to a rendered page what all pages have: counts in the menu, links for error codes, names of messages.
+
+The patterns match only markup of the templates, because the texts of users are escaped."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from html import escape
+from typing import Final
+
+from aiohttp import web
+
+from esb.admin.messages.message_words import batch_ids
+from esb.features.page.error_links import link_error_codes
+from esb.features.page.formats import format_number
+from esb.features.page.visit import Refused, View, Visit
+
+COUNTS_TIMEOUT_S = 2.0
+_UNNAMED: Final = re.compile(r'<span class="mono" data-message="([0-9a-f-]{36})">[^<]*</span>')
+_UNCOUNTED: Final = re.compile(r'data-count="(\w+)"></span>')
+
+
+async def show_complete(view: View, visit: Visit) -> web.Response:
+    """The response of a view, completed if it is a page."""
+    response = await view(visit)
+    if response.content_type == "text/html" and (html := response.text):
+        counts, drafts = await asyncio.gather(_read_counts(visit), _count_submissions(visit))
+        html = _fill_counts(html, {**counts, "drafts": drafts})
+        response.text = await _name_messages(visit, link_error_codes(html))
+    return response
+
+
+async def _read_counts(visit: Visit) -> dict[str, int]:
+    """No counts while the bus gives none, or a node is silent: the manual must still open."""
+    try:
+        summary = await asyncio.wait_for(visit.get("/summary"), COUNTS_TIMEOUT_S)
+    except (Refused, TimeoutError):
+        return {}
+    return {**{kind: len(names) for kind, names in summary["named"].items()}, **summary["held"]}
+
+
+async def _count_submissions(visit: Visit) -> int:
+    """The filled forms that wait for the approval of this person."""
+    try:
+        drafts = (await asyncio.wait_for(visit.get("/drafts"), COUNTS_TIMEOUT_S))["drafts"]
+    except (Refused, TimeoutError):
+        return 0
+    return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
+
+
+def _fill_counts(html: str, counts: Mapping[str, int]) -> str:
+    shown = {kind: format_number(count) for kind, count in counts.items() if count}
+    return _UNCOUNTED.sub(lambda found: f'data-count="{found[1]}">{shown.get(found[1], "")}</span>', html)
+
+
+async def _name_messages(visit: Visit, html: str) -> str:
+    """A message keeps the end of its id when it has no name, or when the person may not ask for it."""
+    names: dict[str, str] = {}
+    with suppress(Refused):
+        for ids in batch_ids(_UNNAMED.findall(html)):
+            names |= (await visit.get("/names", ids=ids))["names"]
+    return _UNNAMED.sub(lambda found: escape(names.get(found[1], "")) or found[0], html) if names else html

@@ -1,0 +1,145 @@
+"""The pages of the configuration: the running one, its history, the plan for the files on disk, and rollback."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.changes.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
+from esb.admin.request_parsing import BadRequest
+from esb.features.page.formats import format_count
+from esb.features.page.overview import parse_paging, read_problems_of
+from esb.features.page.rendering import command, url
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.waiting_update import after_change
+
+HISTORY_ROWS: Final = 50
+SECTIONS_OF_PAGE: Final = 25
+
+
+async def show_running(visit: Visit) -> web.Response:
+    config, history, nodes = await asyncio.gather(
+        visit.get("/config"), visit.get("/history", limit=HISTORY_ROWS), visit.get("/nodes")
+    )
+    problems = [item for item in await read_problems_of(visit, "/ui/config") if item.component == "canary"]
+    return visit.render(
+        "config.html", config=config, changes=history["changes"], nodes=nodes["nodes"], problems=problems
+    )
+
+
+async def show_text(visit: Visit) -> web.Response:
+    wanted = visit.request.query.get("filter", "")
+    count = (await visit.get("/config/text", filter=wanted, limit=1))["sections"]
+    paging = parse_paging(visit.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
+    text = await visit.get("/config/text", filter=wanted, offset=paging.start, limit=paging.size)
+    return visit.render("config_text.html", text=text, wanted=wanted, paging=paging)
+
+
+def _move_words(moves: Iterable[str]) -> list[str]:
+    return [word for move in moves for word in ("--move", move)]
+
+
+async def show_plan(visit: Visit) -> web.Response:
+    moves = [item for item in visit.request.query.getall("move", ()) if item]
+    plan, config, nodes = await asyncio.gather(
+        visit.get("/plan", move=",".join(moves), last=visit.request.query.get("last")),
+        visit.get("/config"),
+        visit.get("/nodes"),
+    )
+    return render_plan(visit, plan, moves, config=config, nodes=nodes["nodes"], draft=None)
+
+
+def render_plan(visit: Visit, plan: Mapping[str, Any], moves: list[str], **values: Any) -> web.Response:
+    """The page of a plan, for the files on disk or for a draft."""
+    has_plan = bool(plan.get("hash"))
+    return visit.render(
+        "config_plan.html",
+        plan=plan,
+        moves=moves,
+        move_words=_move_words(moves),
+        warnings=list(describe_warnings(plan)) if has_plan else [],
+        summary=list(describe_impact(plan["impact"])) if has_plan else [],
+        impact_words=IMPACT_WORDS,
+        max_groups=MAX_SHOWN,
+        **values,
+    )
+
+
+async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
+    """The form, its moves, and the parameters that name the plan. Raises BadRequest."""
+    form, moves = await visit.form(), (await visit.form_lists()).get("move", [])
+    if any("=" not in move for move in moves):
+        raise BadRequest("a move is OLD=NEW")
+    moved = dict(move.split("=", 1) for move in moves)
+    return form, moves, {"plan": form.get("plan", ""), "moved": moved, "reason": form.get("reason", "").strip()}
+
+
+def describe_refusal(what: str, error: Refused) -> Notice:
+    """Raises the error again for a person without the right, who could not see the next page either."""
+    if error.status == 403:
+        raise error
+    return Notice("failing", f"{what}: {error.code} {error}", detail=error.detail)
+
+
+async def apply(visit: Visit) -> web.Response:
+    form, moves, fields = await read_plan_form(visit)
+    probe, break_glass, reason = "probe" in form, "break_glass" in form, fields["reason"]
+    try:
+        response = await visit.post("/apply", **fields, probe=probe, break_glass=break_glass)
+    except Refused as error:
+        return visit.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
+    options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
+    line = command("apply", fields["plan"][:12], *_move_words(moves), *options)
+    return await _finish_change(visit, response, line)
+
+
+async def approve(visit: Visit) -> web.Response:
+    form, moves, fields = await read_plan_form(visit)
+    try:
+        response = await visit.post("/approve", **fields, key=form.get("key", ""))
+    except Refused as error:
+        notice = describe_refusal("Not signed", error)
+    else:
+        line = command("approve", fields["plan"][:12], *_move_words(moves))
+        notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.", line)
+    return visit.redirect(url("/ui/config/plan", move=moves), notice)
+
+
+async def show_rollback(visit: Visit) -> web.Response:
+    earlier, nodes = await asyncio.gather(
+        visit.get("/config/earlier", table=visit.request.match_info["table"]), visit.get("/nodes")
+    )
+    return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
+
+
+async def roll_back(visit: Visit) -> web.Response:
+    config_hash, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
+    try:
+        response = await visit.post("/rollback", table=config_hash, reason=reason)
+    except Refused as error:
+        return visit.redirect("/ui/config", describe_refusal("Not rolled back", error))
+    line = command("rollback", config_hash[:12], reason and "--why", reason)
+    return await _finish_change(visit, response, line)
+
+
+async def _finish_change(visit: Visit, response: Mapping[str, Any], line: str) -> web.Response:
+    """Updates the waiting deliveries if the form asks for it, and shows the result."""
+    form = await visit.form()
+    update, reason = "update" in form, form.get("reason", "").strip()
+    notice = _describe_change(response, f"{line} --update" if update and response["waiting"] else line)
+    notice = await after_change(visit, response["waiting"], notice, update=update, reason=reason)
+    return visit.redirect("/ui/config", notice)
+
+
+def _describe_change(response: Mapping[str, Any], line: str) -> Notice:
+    """The notice of a change, with the deliveries that need a decision after it."""
+    remarks = [
+        f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} parked for {item['target']}, which exists "
+        f"again: {response['next']}"
+        for item in response["back"]
+    ]
+    text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
+    return Notice("attention" if remarks else "ok", text, line, "\n".join(remarks))

@@ -1,0 +1,145 @@
+"""The figures of routes and targets as the overview and the map show them. Pure functions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.monitoring.incidents import SEVERITIES
+from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
+from esb.features.page.problems import Problem, list_problems
+
+Values = Mapping[str, Any]
+
+_OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "attention": "attention"}
+
+
+class State(Struct, frozen=True):
+    """The tone of a state, which gives its icon and colour, and its word."""
+
+    tone: str
+    word: str
+
+    @property
+    def rank(self) -> int:
+        """The worst state has the lowest rank."""
+        return SEVERITIES.index(self.tone) if self.tone in SEVERITIES else len(SEVERITIES)
+
+
+class Rates(Struct, frozen=True):
+    """`series` has the count of each minute and ends with the count of the last 60 seconds. `error_rate` is the share
+    of failed attempts; None without any attempt."""
+
+    series: Sequence[int]
+    attempts: int = 0
+    failures: int = 0
+
+    @property
+    def per_minute(self) -> int:
+        return self.series[-1]
+
+    @property
+    def error_rate(self) -> float | None:
+        return self.failures / self.attempts if self.attempts else None
+
+
+class Row(Struct, frozen=True):
+    """A route or a target: its entries in the status and in the traffic, and its held items by kind."""
+
+    name: str
+    state: State
+    status: Values
+    traffic: Values
+    held: Mapping[str, int]
+    now: float
+
+    @property
+    def rates(self) -> Rates:
+        return read_rates(self.traffic, self.now)
+
+
+class Overview(Struct, frozen=True):
+    """The whole bus. Routes and targets with the worst state come first. `links` has the traffic of "ROUTE TARGET"."""
+
+    status: Values
+    problems: Sequence[Problem]
+    routes: Sequence[Row]
+    targets: Sequence[Row]
+    links: Mapping[str, Values]
+    held: Mapping[str, int]
+    rates: Rates
+
+    @property
+    def today(self) -> int:
+        return sum(row.traffic.get("today", 0) for row in self.routes)
+
+
+def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]], now: float) -> Overview:
+    """From the responses of `/status` and `/traffic`, and the groups of `/held/{kind}` by kind."""
+    problems = list_problems(status, traffic, held)
+    states, counts = _find_states(problems), _count_held(held)
+    well = State("ok", "ok") if status["running"] else State("idle", "stopped")
+    nothing: Counter[str] = Counter()
+
+    def list_rows(kind: str) -> list[Row]:
+        figures = {item["name"]: item for item in traffic[f"{kind}s"]}
+        rows = [
+            Row(name, states.get(key, well), item, figures.get(name, {}), counts.get(key, nothing), now)
+            for item in status[f"{kind}s"]
+            for name, key in [(item["name"], f"{kind}.{item['name']}")]
+        ]
+        return sorted(rows, key=lambda row: row.state.rank)
+
+    links = {item["name"]: item for item in traffic["links"]}
+    sums = {name: sum(item[name] for item in traffic["routes"]) for name in ("last_minute", "attempts", "failures")}
+    rates = read_rates({**sums, "minutes": traffic["minutes"]}, now)
+    return Overview(status, problems, list_rows("route"), list_rows("target"), links, counts.get("", Counter()), rates)
+
+
+def read_rates(entry: Values, now: float) -> Rates:
+    """The rates of an entry of `/traffic`."""
+    minutes = entry.get("minutes", {})
+    series = [minutes.get(name, 0) for name in _name_minutes_before(int(now // 60))]
+    return Rates((*series, entry.get("last_minute", 0)), entry.get("attempts", 0), entry.get("failures", 0))
+
+
+@lru_cache(1)
+def _name_minutes_before(present: int) -> Sequence[str]:
+    return [str(minute) for minute in range(present - HISTORY_MINUTES, present)]
+
+
+def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
+    """The state of each component that has problems, by its worst problem."""
+    states: dict[str, State] = {}
+    for problem in problems:
+        states.setdefault(problem.component, State(problem.severity, problem.severity))
+        word = _OF_TARGET[problem.severity] if problem.component.startswith("target.") else problem.severity
+        for route in problem.routes:
+            states.setdefault(f"route.{route['name']}", State(problem.severity, word))
+    return states
+
+
+def _count_held(held: Mapping[str, Sequence[Values]]) -> dict[str, Counter[str]]:
+    """The held items of each component by kind; "" stands for the whole bus."""
+    counts: dict[str, Counter[str]] = {}
+    for kind, groups in held.items():
+        for group in groups:
+            for component in ("", f"route.{group['route']}", f"target.{group['target']}"):
+                counts.setdefault(component, Counter())[kind] += group["count"]
+    return counts
+
+
+def filter_rows(rows: Sequence[Row], text: str) -> Sequence[Row]:
+    """The rows whose name, owner, description, state or targets contain each word of the text."""
+    words = text.casefold().split()
+
+    def matches(row: Row) -> bool:
+        parts = [row.name, row.state.word, row.status.get("owner", ""), row.status["about"], *row.status.get("to", ())]
+        searched = " ".join(parts).casefold()
+        return all(word in searched for word in words)
+
+    return [row for row in rows if matches(row)] if words else rows

@@ -1,0 +1,93 @@
+"""The pages of dead letters, quarantine and parked items: grouped by cause, with release, waiver and discard."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.request_parsing import BadRequest
+from esb.features.page.formats import format_count
+from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.rendering import url
+from esb.features.page.visit import Notice, Visit
+from esb.features.tables.pages import read_missing_of_causes
+
+MAX_SHOWN: Final = 50
+"""Causes, and items, on one page."""
+
+
+async def show_held(visit: Visit) -> web.Response:
+    selection = await read_selection(visit)
+    others = [kind for kind in TITLES if selection.fields or kind != selection.kind]
+    found, replays, *queues = await asyncio.gather(
+        visit.get("/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1"),
+        visit.get("/replays"),
+        *(visit.get("/held/{kind}", kind=kind, limit=1) for kind in others),
+    )
+    responses = dict(zip(others, queues, strict=True))
+    all_groups = {kind: responses.get(kind, found)["groups"] for kind in TITLES}
+    groups = sorted(found["groups"], key=lambda group: -group["count"])
+    items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
+    visit.routes = selection.list_routes(item["route"] for item in (*groups, *items))
+    return visit.render(
+        "held.html",
+        selection=selection,
+        seen=selection.up_to(max((group["last"] for group in groups), default=None)),
+        found=found,
+        groups=groups[:MAX_SHOWN],
+        causes=len(groups),
+        missing=await read_missing_of_causes(visit, groups),
+        items=items,
+        total=sum(group["count"] for group in groups) or len(items),
+        tabs=[_tab(selection, kind, some) for kind, some in all_groups.items()],
+        choices={name: _choices(selection, name, all_groups[selection.kind]) for name in ("route", "target")},
+        running=[run for run in replays["replays"] if (run["kind"], run["phase"]) == (selection.kind, "running")],
+    )
+
+
+def _tab(selection: HeldSelection, kind: str, groups: list[Any]) -> tuple[str, str, bool, int]:
+    return TITLES[kind], url("/ui/held", kind), kind == selection.kind, sum(group["count"] for group in groups)
+
+
+def _choices(selection: HeldSelection, name: str, groups: list[Any]) -> list[str]:
+    return sorted({group[name] for group in groups} - {""} | ({selection.fields.get(name, "")} - {""}))
+
+
+async def release(visit: Visit) -> web.Response:
+    selection = await read_selection(visit)
+    found = await visit.post("/held/{kind}/release", **_change(selection))
+    return _report(visit, selection, found, "released", selection.command("release"))
+
+
+async def discard(visit: Visit) -> web.Response:
+    selection, reason = await read_selection(visit), (await visit.form()).get("reason", "").strip()
+    found = await visit.post("/held/{kind}/discard", **_change(selection), reason=reason)
+    return _report(visit, selection, found, "discarded", "")
+
+
+async def waive(visit: Visit) -> web.Response:
+    selection, form = await read_selection(visit), await visit.form()
+    fields = {name: value for name, value in _change(selection).items() if name != "kind"}
+    found = await visit.post("/waive", **fields, rule=form.get("rule", ""), reason=form.get("reason", "").strip())
+    return _report(visit, selection, found, "waived", "")
+
+
+def _change(selection: HeldSelection) -> dict[str, Any]:
+    """Each form of the page names its items, at least by the time of the newest."""
+    if not selection.fields:
+        raise BadRequest("the form selects nothing")
+    return {**selection.parameters, "all": True}
+
+
+def _report(visit: Visit, selection: HeldSelection, found: Any, done: str, command: str) -> web.Response:
+    if found[done]:
+        notice = Notice("ok", f"{format_count(found[done], selection.noun)} {done}.", command)
+    else:
+        notice = Notice(
+            "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
+        )
+    if missing := ", ".join(member["name"] for member in found.get("absent", ())):
+        notice = Notice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
+    return visit.redirect(url("/ui/held", selection.kind), notice)

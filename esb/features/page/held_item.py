@@ -1,0 +1,136 @@
+"""The page of one held item: why it failed, and the form that fixes its body."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from aiohttp import web
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
+from esb.admin.held.row_editing import BadRow, find_bad_row
+from esb.admin.request_parsing import BadRequest
+from esb.admin.serializers import body_bytes
+from esb.features.page.held_selection import parse_held
+from esb.features.page.rendering import url
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.tables.pages import read_missing_rows
+
+
+class Editor(Struct, frozen=True):
+    """The text to edit and the fingerprint of its bytes; or without `base`, why there is none."""
+
+    text: str = ""
+    base: str = ""
+    encoding: str = ""
+    obstacle: str = ""
+
+
+async def show_item(visit: Visit) -> web.Response:
+    return await _render(visit)
+
+
+async def unmask(visit: Visit) -> web.Response:
+    """Shows the hidden values once. The reason is posted, so that no address repeats the view."""
+    form = await visit.form()
+    try:
+        return await _render(visit, unmask=form.get("reason") or " ", key=form.get("key"))
+    except Refused as error:
+        return await _render(visit, refusal=error)
+
+
+async def fix(visit: Visit) -> web.Response:
+    form, (kind, name) = await visit.form(), _item_of(visit)
+    if "text" not in form:
+        raise BadRequest("the form has no text")
+    typed = Editor(await _read_typed_text(visit, form["text"]), form.get("base", ""))
+    try:
+        found = await visit.post(
+            "/held/{kind}/fix", kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason")
+        )
+    except Refused as error:
+        return await _render(visit, refusal=error, typed=typed)
+    saved = Notice("ok", "The body is saved, and the original is kept. Nothing is sent until you release it.")
+    unchanged = Notice("info", "The stored body has this text already: nothing was changed.")
+    address = url("/ui/held", kind, "item", name, saved=1 if found["edited"] else None)
+    return visit.redirect(address, saved if found["edited"] else unchanged)
+
+
+async def _read_typed_text(visit: Visit, text: str) -> str:
+    """The posted text, with the posted cells in its bad row. Raises BadRequest."""
+    cells = (await visit.form_lists()).get("cell")
+    if cells is None:
+        return text
+    row = _find_row(await _read_letter(visit, {}), text)
+    if row is None:
+        raise BadRequest("this row is not held any more; load its page again")
+    return row.with_values(cells)
+
+
+def _find_row(letter: Any, text: str) -> BadRow | None:
+    is_csv = letter and letter.get("csv") and len(text) <= 2 * MAX_EDITED_BYTES  # a browser adds to the line ends
+    return find_bad_row(text, letter["csv"], letter["reason"]) if is_csv else None
+
+
+def _open_errors(letter: Any) -> list[Any]:
+    """The errors of an item, unless its body was edited after them."""
+    if letter["edit"] and letter["edit"]["at"] > (letter["ended"] or letter["accepted"]):
+        return []
+    return letter["errors"] or [{"message": letter["reason"]}]
+
+
+def _item_of(visit: Visit) -> tuple[str, str]:
+    return visit.request.match_info["kind"], visit.request.match_info["id"]
+
+
+async def _render(
+    visit: Visit, *, refusal: Refused | None = None, typed: Editor | None = None, **unmasking: str | None
+) -> web.Response:
+    kind, name = _item_of(visit)
+    letter = await _read_letter(visit, unmasking)
+    visit.routes = [letter["route"]] if letter else []
+    editor = (
+        _open_editor(None, "") if letter is None else _open_editor(release_body(letter), letter.get("encoding", ""))
+    )
+    editor = replace(typed, encoding=editor.encoding) if typed and typed.base else editor
+    row = _find_row(letter, editor.text)
+    return visit.render(
+        "held_item.html",
+        http_status=refusal.status if refusal else 200 if letter else 404,
+        selection=parse_held(kind, {"ids": [letter["id"] if letter else name]}),
+        letter=letter,
+        editor=editor,
+        row=row,
+        fields=row and row.list_fields(_open_errors(letter)),
+        missing=await read_missing_rows(visit, id=letter["message"]) if letter else [],
+        **({"notice": Notice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
+    )
+
+
+async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> Any:
+    """The item; with its whole body where that is small enough for the form."""
+    kind, name = _item_of(visit)
+    letters = (await visit.get("/held/{kind}/show", kind=kind, ids=[name]))["letters"]
+    body = release_body(letters[0]) if letters else None
+    if body is not None and (unmasking or body.get("cut")):
+        whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
+        ids = [letters[0]["id"]]
+        letters = (await visit.get("/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))["letters"]
+    return letters[0] if letters else None
+
+
+def _open_editor(body: Mapping[str, Any] | None, encoding: str) -> Editor:
+    if body is None:
+        return Editor(obstacle="its body is deleted")
+    if body.get("masked"):
+        return Editor(obstacle="withheld" if body.get("withheld") else "masked")
+    if body.get("cut"):
+        return Editor(obstacle=f"a body of more than {MAX_EDITED_BYTES:,} bytes is edited as a file")
+    content = body_bytes(body)
+    try:
+        editable = decode_body(content, body.get("media", ""), encoding)
+    except BadRequest as error:
+        return Editor(obstacle=str(error))
+    return Editor(editable.text, fingerprint(content), editable.encoding)

@@ -1,0 +1,81 @@
+"""The held items that a page is about, from its address or its form."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.request_parsing import parse_kind
+from esb.features.page.rendering import url
+from esb.features.page.time_fields import as_local, with_offset
+from esb.features.page.visit import Visit
+from esb.features.replay.replay_trials import selection_command
+
+TITLES: Final = {"dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
+_NOUNS: Final = {"dead": "dead letter", "quarantine": "quarantined message", "parked": "parked item"}
+
+
+class HeldSelection(Struct, frozen=True):
+    """A queue, and the fields that select in it, named as in the API."""
+
+    kind: str
+    fields: Mapping[str, Any]
+
+    @property
+    def title(self) -> str:
+        return TITLES[self.kind]
+
+    @property
+    def noun(self) -> str:
+        return _NOUNS[self.kind]
+
+    @property
+    def parameters(self) -> dict[str, Any]:
+        """The selection for an endpoint that reads."""
+        return {"kind": self.kind, **self.fields}
+
+    def list_routes(self, shown: Iterable[str]) -> set[str]:
+        """The routes for which an action needs its right. A wider selection takes only the routes that have it."""
+        routes = set(shown) | ({self.fields.get("route", "")} - {""})
+        return routes if len(routes) == 1 or "ids" in self.fields else set()
+
+    def address(self, *segments: str, **more: Any) -> str:
+        """The address of a page about the same items."""
+        return url("/ui/held", self.kind, *segments, **{**self.fields, **more})
+
+    def command(self, verb: str) -> str:
+        return selection_command(self.parameters, verb)
+
+    def with_fields(self, **more: Any) -> HeldSelection:
+        return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
+
+    def up_to(self, newest: str | None) -> HeldSelection:
+        """The selection without the messages that were accepted after the newest one that the user has seen."""
+        if newest is None or "ids" in self.fields or "until" in self.fields:
+            return self
+        moment = datetime.fromisoformat(newest) + timedelta(milliseconds=2)  # the API cuts a time to milliseconds
+        return self.with_fields(until=moment.isoformat(timespec="milliseconds"))
+
+    def local_time(self, name: str, zone: tzinfo) -> str:
+        """A time of the selection as the value of a form field."""
+        return as_local(self.fields.get(name, ""), zone)
+
+
+def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC) -> HeldSelection:
+    """A time without an offset is one of the zone, as the page shows it. Raises NotFound."""
+    fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group") if given.get(name)}
+    fields |= {name: with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
+    fields["ids"] = [name for name in given.get("ids", ()) if name]
+    return HeldSelection(parse_kind({"kind": kind}), {}).with_fields(**fields)
+
+
+async def read_selection(visit: Visit) -> HeldSelection:
+    """The selection of a request, from its form or else from its address."""
+    query = visit.request.query
+    is_form = visit.request.method == "POST"
+    given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}
+    return parse_held(visit.request.match_info["kind"], given, visit.site.zone())

@@ -1,0 +1,129 @@
+"""Keeps open pages up to date by server-sent events.
+
+Time is divided into rounds. In a round each endpoint is asked once for all browsers, and each page is rendered once for
+each person. A costly round lasts longer, which limits the processor time that browsers take from the bus."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from aiohttp import web
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.access.rights import Principal, authorize, principal_of
+from esb.admin.endpoints import Endpoint
+from esb.errors import EsbError
+from esb.features.page.completion import show_complete
+from esb.features.page.visit import Page, Refused, Site, Visit
+
+MIN_ROUND_S: Final = 2.0
+MAX_ROUND_S: Final = 10.0
+ROUND_PER_COST: Final = 50
+"""The length of a round, as a multiple of the time of its work."""
+MAX_STREAMS: Final = 200
+
+
+class Event(Struct, frozen=True):
+    """`page` has the HTML, `same` says that it has not changed, `stale` and `ended` have the reason."""
+
+    name: str
+    text: str = ""
+
+    def encode(self) -> bytes:
+        return f"event: {self.name}\ndata: {json.dumps(self.text, ensure_ascii=False)}\n\n".encode()
+
+
+class Round(Struct):
+    """The responses and pages that were cached since `began`, and the seconds that this took."""
+
+    began: float
+    cost: float = 0.0
+    responses: dict[str, tuple[int, Any]] = {}
+    events: dict[tuple[str, Principal], Event] = {}
+
+    @property
+    def ends(self) -> float:
+        return self.began + min(max(MIN_ROUND_S, self.cost * ROUND_PER_COST), MAX_ROUND_S) + self.cost
+
+
+class LivePages:
+    """The streams of all browsers at one admin address."""
+
+    def __init__(self, site: Site) -> None:
+        self._call = site.call
+        self._site = replace(site, call=self._call_once, notices={})
+        self._round = Round(began=float("-inf"))
+        self._working = asyncio.Lock()
+        self._closing = asyncio.Event()
+        self._streams = 0
+
+    async def close(self, app: web.Application) -> None:
+        """Ends all streams."""
+        self._closing.set()
+
+    async def stream(self, page: Page, request: web.Request) -> web.StreamResponse:
+        """Sends an event in each round, until the browser leaves or its session ends."""
+        if self._streams >= MAX_STREAMS:
+            raise web.HTTPServiceUnavailable
+        response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
+        self._streams += 1
+        try:
+            with suppress(ConnectionError):
+                await response.prepare(request)
+                await self._send_events(page, request, response)
+        finally:
+            self._streams -= 1
+        return response
+
+    async def _send_events(self, page: Page, request: web.Request, response: web.StreamResponse) -> None:
+        # The page in the browser is newer than the present round, so that the first event is of the next one.
+        last, current = Event("same"), self._round
+        await response.write(b": open\n\n")
+        while last.name != "ended" and await self._outlast(current) and request.transport is not None:
+            current, event = await self._next_event(page, request)
+            await response.write((Event("same") if event == last and event.name == "page" else event).encode())
+            last = event
+
+    async def _outlast(self, current: Round) -> bool:
+        """Waits for the end of a round; False when the server closes."""
+        while not self._closing.is_set() and (left := current.ends - asyncio.get_running_loop().time()) > 0:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._closing.wait(), left)
+        return not self._closing.is_set()
+
+    async def _next_event(self, page: Page, request: web.Request) -> tuple[Round, Event]:
+        async with self._working:
+            time = asyncio.get_running_loop().time
+            began = time()
+            if began >= self._round.ends:
+                self._round = Round(began)
+            current = self._round
+            try:
+                key = (request.path_qs, principal_of(request))
+            except web.HTTPUnauthorized:
+                return current, Event("ended", "You are signed out.")
+            if key not in current.events:
+                current.events[key] = await self._render(page, request)
+                current.cost += time() - began
+            return current, current.events[key]
+
+    async def _render(self, page: Page, request: web.Request) -> Event:
+        try:
+            response = await show_complete(page.view, Visit(self._site, request, is_live=True))
+            return Event("page", response.text or "")
+        except (Refused, EsbError) as error:
+            return Event("stale", str(error).encode("utf-8", "backslashreplace").decode())
+
+    async def _call_once(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        """All pages of a round get the same values. They must not change them."""
+        allowed, responses = authorize(caller, endpoint, fields), self._round.responses
+        is_audited = endpoint.payloads != "never" and "withhold" not in allowed
+        key = repr((endpoint.path, sorted(allowed.items()), caller if is_audited else caller.sees_payloads))
+        if key not in responses:
+            responses[key] = await self._call(caller, endpoint, fields)
+        return responses[key]

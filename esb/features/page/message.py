@@ -1,0 +1,107 @@
+"""The page of one message: its timeline, its payloads side by side, and the explanation of its route."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.held.failing_step import UNSAFE_CLASSES
+from esb.admin.messages.message_words import format_case, format_decision, format_outcome
+from esb.admin.messages.next_steps import class_of_code
+from esb.admin.messages.repeatable import list_repeatable
+from esb.admin.messages.step_view import MAX_BODY_CHARS
+from esb.features.page.rendering import url
+from esb.features.page.timeline import list_events
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.tables.pages import read_missing_rows
+
+MAX_RERUN_BYTES: Final = 256_000
+"""The steps of a larger message run again only on request."""
+_QUEUES: Final = {"dead": "dead", "quarantined": "quarantine", "unmatched": "parked", "parked": "parked"}
+
+
+async def show_message(visit: Visit) -> web.Response:
+    """The id of a delivery leads to its message."""
+    return await _render(visit, {})
+
+
+async def show_unmasked(visit: Visit) -> web.Response:
+    """The same page with hidden values. The reason goes into the journal."""
+    form = await visit.form()
+    try:
+        return await _render(visit, {"unmask": form.get("reason") or " ", "key": form.get("key")})
+    except Refused as error:
+        if error.status not in (400, 401, 403):
+            raise
+        return visit.redirect(url("/ui/messages", visit.request.match_info["id"]), Notice("failing", str(error)))
+
+
+async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Response:
+    name = visit.request.match_info["id"]
+    try:
+        message = await visit.get("/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask)
+    except Refused as error:
+        if error.status != 404:
+            raise
+        return visit.render("no_message.html", http_status=404, name=name)
+    if message["id"] != name:
+        return visit.redirect(url("/ui/messages", message["id"]))
+    visit.routes = [message["route"]]
+    journeys = (await visit.get("/trace/{id}", id=name))["journeys"]
+    explained, why_not, may_rerun = await _explain(visit, message, unmask)
+    states = [message["state"], *(item["state"] for item in message["deliveries"])]
+    bodies = [message.get("body"), *(item["sent"]["body"] for item in message["deliveries"] if item["sent"])]
+    return visit.render(
+        "message.html",
+        message=message,
+        repeatable=list_repeatable(message),
+        journeys=journeys,
+        events=list_events(journeys),
+        explained=explained,
+        why_not=why_not,
+        may_rerun=may_rerun,
+        outcome="" if explained is None else format_outcome(explained),
+        cases=[(case, format_case(case)) for case in message["cases"]],
+        decision=format_decision(message["trace"]),
+        differing=[] if explained is None else _differing_targets(message, explained),
+        queue=next((_QUEUES[state] for state in states if state in _QUEUES), ""),
+        missing=await read_missing_rows(visit, id=name) if _QUEUES.keys() & states else [],
+        is_unmasked=bool(unmask),
+        is_masked=any(body and body.get("masked") for body in bodies),
+    )
+
+
+async def _explain(visit: Visit, message: Any, unmask: Mapping[str, str | None]) -> tuple[Any, str, bool]:
+    """The explanation with the output of each step. Else None, the reason, and whether the person can ask for it."""
+    if not visit.principal.sees_payloads_of(message["route"]):
+        return None, "The output of the steps needs the right to see payloads.", False
+    if message.get("body") is None:
+        return None, "The body is deleted, so the steps cannot run again.", False
+    if not visit.request.query.get("steps") and (reason := _why_only_on_request(message)):
+        return None, reason, True
+    try:
+        return await visit.get("/explain/{id}", id=message["id"], steps="1", **unmask), "", False
+    except Refused as error:
+        return None, f"The steps cannot run again: {error}.", False
+
+
+def _why_only_on_request(message: Any) -> str:
+    codes = [error["code"] for error in message["trace"].get("errors", ())]
+    if message["reason"].startswith("poison") or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):
+        return "This message made a step fail, hang or crash. It may do so again."
+    return "This message is large. Its steps take time of the running bus." if message["size"] > MAX_RERUN_BYTES else ""
+
+
+def _differing_targets(message: Any, explained: Any) -> list[str]:
+    """The targets that got other bytes than the steps give now."""
+    made: dict[str, list[Any]] = {}
+    for output in explained.get("outputs", ()):
+        made.setdefault(output["target"], []).append(output["body"].get("text"))
+    return [
+        item["target"]
+        for item in message["deliveries"]
+        if item["sent"] and item["sent"]["body"] and not item["sent"]["body"].get("masked") and item["target"] in made
+        if item["sent"]["body"].get("text") not in made[item["target"]]
+    ]

@@ -1,0 +1,81 @@
+"""The first page: problems, then all routes and targets."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from aiohttp import web
+from msgspec import Struct
+
+from esb.admin.request_parsing import KINDS
+from esb.features.page.figures import Overview, build_overview, filter_rows
+from esb.features.page.problems import Problem, list_problems
+from esb.features.page.visit import Visit
+
+ROWS_OF_PAGE: Final = 50
+
+
+class Paging(Struct, frozen=True):
+    """One of several pages of a list; `number` begins with 1."""
+
+    number: int
+    pages: int
+    size: int
+
+    @property
+    def start(self) -> int:
+        return (self.number - 1) * self.size
+
+    @property
+    def end(self) -> int:
+        return self.number * self.size
+
+
+def parse_paging(text: str, count: int, size: int) -> Paging:
+    """The page with this number, or the nearest one that exists."""
+    pages = max(1, math.ceil(count / size))
+    wanted = int(text) if re.fullmatch(r"[0-9]{1,9}", text) else 1
+    return Paging(max(1, min(wanted, pages)), pages, size)
+
+
+async def read_overview(visit: Visit) -> Overview:
+    """The problems and figures of the whole bus. Raises Refused."""
+    status, traffic = await asyncio.gather(visit.get("/status"), visit.get("/traffic"))
+    held: dict[str, Any] = {
+        kind: (await visit.get("/held/{kind}", kind=kind, limit=1))["groups"]
+        for kind in KINDS
+        if has_held(status, kind)
+    }
+    return build_overview(status, traffic, held, visit.site.now())
+
+
+async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
+    """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
+    status = {**await visit.get("/status"), "held": []}
+
+    def select(failing: Sequence[Any]) -> list[Problem]:
+        return [item for item in list_problems(status, {"failing": failing}, {}) if item.page[1] == address]
+
+    return select((await visit.get("/traffic"))["failing"]) if select(()) else []
+
+
+def has_held(status: Mapping[str, Any], kind: str) -> bool:
+    """Whether a status has dead, parked or quarantined items."""
+    return any(item.get(kind) for item in (*status["held"], *status["targets"]))
+
+
+async def show_overview(visit: Visit) -> web.Response:
+    if not visit.principal.sees_routes:
+        return visit.redirect("/ui/tables")
+    overview, query = await read_overview(visit), visit.request.query
+    text = query.get("filter", "")
+    routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)
+    return visit.render(
+        "overview.html", overview=overview, text=text, routes=routes, targets=targets,
+        route_page=parse_paging(query.get("routes", ""), len(routes), ROWS_OF_PAGE),
+        target_page=parse_paging(query.get("targets", ""), len(targets), ROWS_OF_PAGE),
+    )  # fmt: skip

@@ -1,0 +1,105 @@
+"""The shared parts of the pages of routes and targets: figures, problems, pause and resume."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import datetime, tzinfo
+from typing import Any, Literal
+
+from aiohttp import web
+
+from esb.admin.request_parsing import BadRequest, check_name
+from esb.admin.typed_times import place_in_zone
+from esb.errors import EsbError
+from esb.features.page.formats import format_moment
+from esb.features.page.overview import read_overview
+from esb.features.page.rendering import command, url
+from esb.features.page.visit import Notice, Refused, Visit
+
+Scope = Literal["route", "target"]
+
+
+def part_url(scope: Scope, name: str) -> str:
+    """The address of the page of a route or a target."""
+    return url(f"/ui/{scope}s", name)
+
+
+async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
+    """The values for the template. `spec` is None for a target that does not run. Raises UnknownName and Refused."""
+    name = visit.request.match_info["name"]
+    overview = await read_overview(visit)
+    rows = {row.name: row for row in (overview.routes if scope == "route" else overview.targets)}
+    row = rows[check_name(scope, name, rows)]
+    activity, spec = await asyncio.gather(
+        visit.get("/activity/{scope}", scope=scope, name=name), _read_spec(visit, scope, name)
+    )
+    problems = [
+        item
+        for item in overview.problems
+        if item.stops_bus
+        or item.component == f"{scope}.{name}"
+        or (scope == "route" and any(route["name"] == name for route in item.routes))
+    ]
+    return {
+        "overview": overview, "row": row, "part": row.status, "problems": problems, "activity": activity, "spec": spec
+    }  # fmt: skip
+
+
+async def _read_spec(visit: Visit, scope: Scope, name: str) -> Any:
+    try:
+        return await visit.get(f"/config/{scope}", name=name)
+    except Refused as error:
+        if error.status == 404:
+            return None
+        raise
+
+
+def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
+    """The end of a pause; a time without an offset is one of the bus's zone. Raises BadRequest."""
+    if not text.strip():
+        return None
+    try:
+        moment = datetime.fromisoformat(text.strip())
+        moment = moment if moment.tzinfo else place_in_zone(moment, zone)
+        is_over = moment.timestamp() <= now
+    except (ValueError, OverflowError):
+        raise BadRequest(f"{text!r:.40} is not a time; write 2026-03-01 06:00") from None
+    if is_over:
+        raise BadRequest(f"{moment:%Y-%m-%d %H:%M %Z} is over; give a later time, or none")
+    return moment
+
+
+async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[web.Response]]) -> web.Response:
+    """Pauses with the reason and the end of the form, and goes back to the page. `show` draws it after a refusal."""
+    name, form, zone = visit.request.match_info["name"], await visit.form(), visit.site.zone()
+    reason = form.get("reason", "").strip()
+    try:
+        until = parse_until(form.get("until", ""), zone, visit.site.now())
+        end = None if until is None else until.isoformat(timespec="seconds")
+        response = await visit.post("/pause", scope=scope, name=name, reason=reason, until=end)
+    except (EsbError, Refused) as error:
+        if isinstance(error, Refused) and error.status != 400:
+            raise
+        return await show(visit, notice=Notice("failing", f"Not paused: {error}."), typed=form, http_status=400)
+    text = f"{scope.title()} {name} is paused until {'it is resumed' if end is None else format_moment(end, zone)}."
+    notice = done(response, text, command("pause", scope, name, "--reason", reason, end and "--until", end))
+    return visit.redirect(part_url(scope, name), notice)
+
+
+async def resume_part(visit: Visit, scope: Scope) -> web.Response:
+    """Ends the pause and goes back to the page."""
+    name = visit.request.match_info["name"]
+    response = await visit.post("/resume", scope=scope, name=name)
+    notice = done(response, f"{scope.title()} {name} is resumed.", command("resume", scope, name))
+    return visit.redirect(part_url(scope, name), notice)
+
+
+def done(response: Mapping[str, Any], text: str, line: str) -> Notice:
+    """The notice of an action, which names the workers and nodes that have not confirmed it."""
+    missing = [item["name"] for item in response.get("absent") or ()]
+    if response.get("alone"):
+        missing.append("the other nodes (the broker is not available)")
+    if missing:
+        return Notice("attention", f"{text} Not confirmed by {', '.join(missing)}.", line)
+    return Notice("ok", text, line)

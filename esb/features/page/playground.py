@@ -1,0 +1,64 @@
+"""The page on which a person tries a message on a route. Nothing is stored or sent."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import Mapping
+from typing import Any
+
+from aiohttp import web
+
+from esb.admin.messages.message_words import format_outcome
+from esb.admin.messages.playground import MAX_PASTED_BYTES
+from esb.features.page.rendering import command
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.message.header_lines import parse_header_lines
+
+
+async def show_playground(visit: Visit) -> web.Response:
+    """The empty form, with the route of the address chosen."""
+    return await _render(visit, {"route": visit.request.query.get("route", "")})
+
+
+async def try_message(visit: Visit) -> web.Response:
+    """Shows the form as it was sent, and the route's result for its message."""
+    form = await visit.form()
+    try:
+        headers = parse_header_lines(line for line in form.get("headers", "").splitlines() if line.strip())
+    except ValueError as error:
+        return await _render(visit, form, http_status=400, notice=Notice("failing", str(error)))
+    body, name = await _read_message(visit, form)
+    try:
+        encoded = base64.b64encode(body).decode()
+        draft = visit.request.query.get("draft")
+        result = await visit.post(
+            "/drafts/playground" if draft else "/playground",
+            draft=draft or None,
+            route=form.get("route", ""),
+            body=encoded,
+            headers=headers,
+            name=name,
+        )
+    except Refused as error:
+        return await _render(visit, form, http_status=error.status, notice=Notice("failing", str(error)))
+    words = [word for item in headers.items() for word in ("-H", "=".join(item))]
+    same_command = command("explain", result["route"], name or "FILE", *words, "--steps")
+    return await _render(visit, form, result=result, outcome=format_outcome(result), same_command=same_command)
+
+
+async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, str]:
+    """The bytes and the name of a chosen file; else the pasted text, whose line ends a browser has made CRLF."""
+    upload, name = (await visit.request.post()).get("file"), form.get("name", "").strip()
+    if isinstance(upload, web.FileField):
+        return await asyncio.to_thread(upload.file.read, MAX_PASTED_BYTES + 1), name or upload.filename
+    return form.get("body", "").replace("\r\n", "\n").encode("utf-8", "replace"), name
+
+
+async def _render(visit: Visit, form: Mapping[str, str], **values: Any) -> web.Response:
+    draft = await visit.get("/drafts/show", draft=id) if (id := visit.request.query.get("draft")) else None
+    routes = draft["routes"] if draft else [item["name"] for item in (await visit.get("/status"))["routes"]]
+    routes = [name for name in routes if draft or visit.principal.may("operator", "edit", name)] or routes
+    typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
+    usual = {"result": None, "same_command": command("explain", typed["route"] or "ROUTE", "FILE", "--steps")}
+    return visit.render("playground.html", routes=routes, draft=draft, typed=typed, **usual | values)

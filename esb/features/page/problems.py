@@ -1,0 +1,165 @@
+"""The problems of a bus for the page, each with its cause, start, affected routes and remedy. Pure functions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents
+from esb.features.page.formats import format_count
+from esb.features.page.rendering import command, url
+
+Values = Mapping[str, Any]
+
+_HELD: Final = {
+    "dead": ("dead letter", "Fix the cause, then replay {them}. Nothing is sent again until you do."),
+    "quarantine": ("quarantined message", "Correct {them} or the configuration, then release {them}."),
+    "parked": ("parked message", "Fix the cause and release {them}, or discard {them}."),
+}
+"""For each kind: the name of one item, and what to do."""
+_RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
+_DRIFT_COMMAND: Final = "esb quality"
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
+"""Kinds of components whose name begins with a route's name."""
+_PAGES: Final = {
+    "table": ("Open the configuration", "/ui/config"),
+    "canary": ("Open the configuration", "/ui/config"),
+    "approval": ("Open the configuration", "/ui/config"),
+}
+_SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
+
+
+class Problem(Struct, frozen=True, kw_only=True):
+    """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
+    up, `impact` says that in words. `page` is the text and the address of the link to its details."""
+
+    id: str
+    severity: str
+    component: str
+    title: str
+    reason: str
+    since: str | None
+    routes: Sequence[Values]
+    command: str
+    page: tuple[str, str]
+    advice: str = ""
+    messages: int = 0
+    impact: str = ""
+
+    @property
+    def needs_shell(self) -> bool:
+        """Whether it has a command for which no page has a button."""
+        return bool(self.command) and (
+            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "format", "ack", "canary"))
+        )
+
+    @property
+    def stops_bus(self) -> bool:
+        """Whether it holds up the messages of all routes and targets."""
+        return self.severity == "failing" and self.component in ("bus", "store")
+
+
+def list_problems(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]]) -> list[Problem]:
+    """The worst first: by severity, then by the number of messages. `held` has the groups of each kind."""
+    since = {item["name"]: item["first"] for item in traffic["failing"]}
+    targets = {f"target.{item['name']}": item for item in status["targets"]}
+    routes, groups = _routes_by_component(status), _groups_by_component(held)
+    problems = []
+    for incident in list_incidents(status):
+        problem = _from_incident(incident, routes, since)
+        if found := groups.get((incident.held, incident.component)):
+            problem = _with_held(problem, incident.held, found, routes)
+        elif incident.component in targets:
+            problem = _with_target(problem, targets[incident.component])
+        problems.append(problem)
+    return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
+
+
+def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
+    """One component can have several problems."""
+    seen = Counter[str]()
+    for problem in problems:
+        seen[problem.id] += 1
+        yield problem if seen[problem.id] == 1 else replace(problem, id=f"{problem.id}-{seen[problem.id]}")
+
+
+def _routes_by_component(status: Values) -> dict[str, list[Values]]:
+    found: dict[str, list[Values]] = {}
+    for route in status["routes"]:
+        for component in (f"route.{route['name']}", *(f"target.{name}" for name in route.get("to", ()))):
+            found.setdefault(component, []).append(route)
+    return found
+
+
+def _groups_by_component(held: Mapping[str, Sequence[Values]]) -> dict[tuple[str, str], list[Values]]:
+    found: dict[tuple[str, str], list[Values]] = {}
+    for kind, groups in held.items():
+        for group in groups:
+            component = f"target.{group['target']}" if group["target"] else f"route.{group['route']}"
+            found.setdefault((kind, component), []).append(group)
+    return found
+
+
+def _from_incident(incident: Incident, routes: Mapping[str, Sequence[Values]], since: Mapping[str, str]) -> Problem:
+    kind, _, name = incident.component.partition(".")
+    route = name.partition(".")[0]
+    component = f"target.{route}" if kind == "ack" else incident.component
+    hit = routes.get(f"route.{route}" if kind in _OF_ROUTE else component, ())
+    if kind in ("target", "ack"):
+        page = ("Open the target", url("/ui/targets", component.removeprefix("target.")))
+    else:
+        page = ("Open the route", url("/ui/routes", route)) if hit else _PAGES.get(kind, _SYSTEM_PAGE)
+    reason, next_command = incident.reason, incident.command
+    if kind == "route" and incident.severity == "paused":
+        next_command = command("resume", "route", name)
+    elif kind == "drift":
+        reason, next_command = reason.removesuffix(f": {_DRIFT_COMMAND}"), _DRIFT_COMMAND
+    return Problem(
+        id=f"{incident.component}-{incident.held or incident.severity}",
+        severity=incident.severity,
+        component=incident.component,
+        title=f"The messages of route {name} have changed" if kind == "drift" else incident.title,
+        reason=reason,
+        since=incident.since or since.get(incident.component),
+        routes=hit,
+        command=next_command,
+        page=page,
+    )
+
+
+def _with_target(problem: Problem, target: Values) -> Problem:
+    halt, waiting = target.get("halt"), target["waiting"]
+    if halt is not None and halt["why"] == problem.reason:
+        advice = "" if halt["do"] == problem.command else halt["do"]
+    else:
+        advice = _RETRY_ADVICE if target.get("failing") else ""
+    return replace(
+        problem,
+        since=problem.since or (target["oldest"] if target.get("failing") else None),
+        advice=advice,
+        messages=waiting,
+        impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "Nothing waits",
+    )
+
+
+def _with_held(
+    problem: Problem, kind: str, groups: Sequence[Values], routes: Mapping[str, Sequence[Values]]
+) -> Problem:
+    (noun, advice), (scope, _, name) = _HELD[kind], problem.component.partition(".")
+    count, largest = sum(group["count"] for group in groups), max(groups, key=lambda group: group["count"])
+    names = dict.fromkeys(group["route"] for group in groups)
+    others = f" (and {format_count(len(groups) - 1, 'other cause')})" if groups[1:] else ""
+    return replace(
+        problem,
+        title=f"{scope.capitalize()} {name} has {format_count(count, noun)}",
+        reason=largest["reason"] + others,
+        since=min(group["first"] for group in groups),
+        routes=[route for name in names for route in routes.get(f"route.{name}", ())],
+        advice=advice.format(them="it" if count == 1 else "them"),
+        messages=count,
+        page=("Show it" if count == 1 else "Show them", url("/ui/held", kind, **{scope: name})),
+    )

@@ -1,0 +1,88 @@
+"""The templates of the page, with their filters and functions."""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from collections.abc import Mapping
+from datetime import tzinfo
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote, urlencode
+
+from esb.admin.held.body_editing import readable_text
+from esb.features.page import formats
+
+if TYPE_CHECKING:
+    import jinja2
+    from jinja2.runtime import Context
+
+STATIC_PATH: Final = "/static/"
+_FOLDER: Final = Path(__file__).parent
+
+
+def url(path: str, /, *segments: object, **query: object) -> str:
+    """An address of the page. Segments and query are quoted; empty values of the query are left out."""
+    given = {name: value for name, value in query.items() if value not in (None, "")}
+    address = "/".join([path, *(quote(str(item), safe="", errors="backslashreplace") for item in segments)])
+    return f"{address}?{urlencode(given, doseq=True, errors='backslashreplace')}" if given else address
+
+
+def command(*words: object) -> str:
+    """An `esb` command that a shell reads as these words. Empty words are left out."""
+    return shlex.join(["esb", *(str(word) for word in words if word not in (None, ""))])
+
+
+@cache
+def read_static_files() -> Mapping[str, bytes]:
+    """The style sheets, scripts and pictures by name."""
+    return {path.name: path.read_bytes() for path in (_FOLDER / "static").iterdir()}
+
+
+@cache
+def static_url(name: str) -> str:
+    """The address changes with the content, so that browsers may keep the file."""
+    return f"{STATIC_PATH}{name}?v={hashlib.sha256(read_static_files()[name]).hexdigest()[:10]}"
+
+
+def _age(context: Context, moment: formats.Moment) -> str:
+    return formats.format_age(moment, context["now"])
+
+
+def _elapsed(context: Context, moment: formats.Moment) -> str:
+    return formats.format_duration(int(context["now"] - formats.to_seconds(moment)))
+
+
+def _moment(context: Context, moment: formats.Moment) -> str:
+    return formats.format_moment(moment, context["zone"])
+
+
+@cache
+def _environment() -> jinja2.Environment:
+    import jinja2  # with the first page: most buses never show one
+
+    environment = jinja2.Environment(
+        loader=jinja2.FileSystemLoader(_FOLDER / "templates"),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    environment.filters["indent_json"] = formats.indent_json
+    environment.globals.update(url=url, command=command, static_url=static_url, remember=lru_cache(None, typed=True))
+    environment.filters.update(
+        number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
+        curve=formats.format_curve, largest=max,
+        duration=formats.format_duration, counted=formats.format_count,
+        age=jinja2.pass_context(_age), elapsed=jinja2.pass_context(_elapsed), moment=jinja2.pass_context(_moment),
+    )  # fmt: skip
+    environment.filters["body_text"] = readable_text
+    return environment
+
+
+def render(template: str, /, *, now: float, zone: tzinfo, **values: Any) -> str:
+    """A template as HTML. File names that are not UTF-8 may stand in reasons; they are shown with escapes."""
+    text = _environment().get_template(template).render({"visit": None, "now": now, "zone": zone, **values})
+    return text.encode("utf-8", "backslashreplace").decode()

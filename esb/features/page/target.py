@@ -1,0 +1,94 @@
+"""The page of one target."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.access.route_scope import ALL_ROUTES
+from esb.admin.request_parsing import WITHHELD
+from esb.features.page.backlog_chart import RANGES, draw_backlog
+from esb.features.page.formats import format_count, format_duration, format_number
+from esb.features.page.parts import done, part_url, pause_part, read_part
+from esb.features.page.rendering import command
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.waiting_update import read_outdated
+
+SHOWN_ROWS: Final = 10
+
+
+def estimate_end(target: Mapping[str, Any], shrinkage_per_s: float) -> tuple[str, str]:
+    """Estimates when the backlog will be empty, and names the basis of the estimate."""
+    if not target["waiting"]:
+        return "Now", "nothing waits"
+    if target["halt"]:
+        return "Unknown", "nothing is sent now"
+    if target["failing"]:
+        return "Unknown", "the target fails"
+    if shrinkage_per_s <= 0:
+        return "Unknown", "the backlog does not shrink"
+    seconds = max(1, round(target["waiting"] / shrinkage_per_s))
+    return f"in {format_duration(seconds)}", f"{format_number(shrinkage_per_s * 60)} fewer a minute"
+
+
+async def show_target(visit: Visit, **more: Any) -> web.Response:
+    name = visit.request.match_info["name"]
+    values, waiting = await asyncio.gather(
+        read_part(visit, "target"), visit.get("/waiting", target=name, limit=SHOWN_ROWS)
+    )
+    part, activity = values["part"], values["activity"]
+    visit.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
+    started, wanted = datetime.fromisoformat(activity["started"]).timestamp(), visit.request.query.get("range", "")
+    return visit.render(
+        "target.html",
+        chart=draw_backlog(activity["backlog"], started, part["waiting"], visit.site.now(), wanted),
+        ranges=RANGES,
+        answer=await _read_last_answer(visit, name) if values["problems"] or part["retrying"] else None,
+        deliveries=waiting["deliveries"],
+        next_try=next((item["next"] for item in waiting["groups"]), None),
+        estimate=estimate_end(values["part"], values["activity"]["shrinkage_per_s"]),
+        attempts=values["activity"]["failed_attempts"][:SHOWN_ROWS],
+        outdated=await read_outdated(visit, name) if values["part"]["waiting"] else None,
+        **values,
+        **more,
+    )
+
+
+async def _read_last_answer(visit: Visit, name: str) -> Any:
+    """None when the newest failed attempt had no response, or its view cannot be recorded."""
+    try:
+        response = await visit.get("/last-answer", target=name)
+    except Refused:
+        return None
+    attempts, shown = response["failed_attempts"], response.get(WITHHELD) is False
+    return {**attempts[0], "shown": shown} if attempts and attempts[0]["answer"] else None
+
+
+async def pause(visit: Visit) -> web.Response:
+    return await pause_part(visit, "target", show_target)
+
+
+async def retry_now(visit: Visit) -> web.Response:
+    name = visit.request.match_info["name"]
+    response = await visit.post("/now", target=name)
+    text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."
+    notice = done(response, text, command("now", name))
+    if halt := response["halt"]:
+        notice = Notice("attention", f"{text} But nothing is sent: {halt['why']}.", halt["type"])
+    return visit.redirect(part_url("target", name), notice)
+
+
+async def probe(visit: Visit) -> web.Response:
+    name = visit.request.match_info["name"]
+    response, line = await visit.post("/probe", target=name), command("probe", name)
+    if response["ok"] is None:
+        notice = Notice("info", f"Target {name} cannot be probed.", line, response["said"])
+    elif response["ok"]:
+        notice = Notice("ok", f"Target {name} responds.", line, response["said"])
+    else:
+        notice = Notice("failing", f"The probe of target {name} failed.", line, response["said"])
+    return visit.redirect(part_url("target", name), notice)

@@ -1,0 +1,146 @@
+"""One request of a browser: its user, the endpoints that this user may call, and the responses of a page."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from datetime import tzinfo
+from typing import Any, Final, Literal
+
+from aiohttp import web
+from msgspec import Struct
+
+from esb.admin.access.refusal_audit import PAGE_REFUSAL
+from esb.admin.access.rights import Principal, authorize, principal_of, require_access
+from esb.admin.api.problem_responses import error_response
+from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.request_parsing import BadRequest
+from esb.errors import EsbError
+from esb.features.page.rendering import render
+
+NOTICE_COOKIE: Final = "esb_notice"
+MAX_NOTICES: Final = 200
+_ENDPOINTS: Final = {(item.method, item.path): item for item in ENDPOINTS}
+
+
+class Refused(Exception):
+    """An endpoint has refused a request of a page."""
+
+    def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
+        super().__init__(problem.get("title", ""))
+        self.status = status
+        self.code = str(problem.get("code", ""))
+        self.detail = str(problem.get("detail", ""))
+
+
+class Notice(Struct, frozen=True):
+    """The result of an action, shown once at the top of the next page."""
+
+    tone: Literal["ok", "failing", "attention", "info"]
+    text: str
+    command: str = ""
+    detail: str = ""
+
+
+class Site(Struct, frozen=True, kw_only=True):
+    """The shared state of all pages at one admin address. `call` gives the status and the JSON values of an endpoint
+    for the whole group, with the rights of the caller."""
+
+    name: str
+    call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
+    now: Callable[[], float]
+    zone: Callable[[], tzinfo]
+    notices: dict[str, Notice] = {}
+
+
+class Visit:
+    """The request of a browser, as a page sees it."""
+
+    def __init__(self, site: Site, request: web.Request, *, is_live: bool = False) -> None:
+        self.site = site
+        self.request = request
+        self.principal = principal_of(request)
+        self.is_live = is_live
+        self.routes: Collection[str] = ()
+        """The routes that the actions of the page affect, where it knows them."""
+        self.csrf_token = self.principal.csrf_token
+        self.is_signed_in = bool(self.csrf_token)
+
+    async def get(self, path: str, /, **parameters: Any) -> Any:
+        """The response of a GET endpoint. Parameters that are None or empty are left out. Raises Refused."""
+        return await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
+
+    async def post(self, path: str, /, **parameters: Any) -> Any:
+        """The response of a POST endpoint. Parameters that are None are left out. Raises Refused."""
+        return await self._call("POST", path, parameters)
+
+    async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
+        endpoint = _ENDPOINTS[method, path]
+        given = {name: value for name, value in parameters.items() if value is not None}
+        if unknown := given.keys() - {item.name for item in endpoint.parameters}:
+            raise TypeError(f"{method} {path} has no parameter {', '.join(sorted(unknown))}")
+        try:
+            fields = endpoint.parse({"path": given, "query": given, "body": given})
+            status, response = await self.site.call(self.principal, endpoint, fields)
+        except EsbError as error:
+            status, response = error_response(error)
+        if status in (401, 403) and method == "POST":
+            self.request[PAGE_REFUSAL] = response["title"]
+        if status >= 400:
+            raise Refused(status, response)
+        return response
+
+    def refusal(self, method: str, path: str) -> str:
+        """The reason why this person may not call an endpoint; "" when it is allowed."""
+        try:
+            for route in self.routes if method == "POST" else ():
+                require_access(self.principal, _ENDPOINTS[method, path], route)
+            authorize(self.principal, _ENDPOINTS[method, path], {})
+        except EsbError as error:
+            return str(error)[:1].upper() + str(error)[1:]
+        return ""
+
+    async def form(self) -> Mapping[str, str]:
+        """The text fields of the posted form. Raises BadRequest."""
+        return {name: values[0] for name, values in (await self.form_lists()).items()}
+
+    async def form_lists(self) -> Mapping[str, list[str]]:
+        """All values of each text field of the posted form. Raises BadRequest."""
+        try:
+            posted = await self.request.post()
+        except (ValueError, LookupError):
+            raise BadRequest("the form is not readable") from None
+        found: dict[str, list[str]] = {}
+        for name, value in posted.items():
+            if isinstance(value, str):
+                found.setdefault(name, []).append(value)
+        return found
+
+    def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
+        """A template as the response, with the notice that waits for this browser."""
+        values.setdefault("notice", self.site.notices.pop(self.request.cookies.get(NOTICE_COOKIE, ""), None))
+        text = render(template, now=self.site.now(), zone=self.site.zone(), visit=self, **values)
+        return web.Response(status=http_status, text=text, content_type="text/html")
+
+    def redirect(self, address: str, notice: Notice | None = None) -> web.Response:
+        """Sends the browser to a page, which shows the notice."""
+        response = web.Response(status=303, headers={"Location": address})
+        if notice is not None:
+            notices, token = self.site.notices, secrets.token_urlsafe(16)
+            if len(notices) >= MAX_NOTICES:
+                del notices[next(iter(notices))]
+            notices[token] = notice
+            response.set_cookie(NOTICE_COOKIE, token, max_age=60, httponly=True, samesite="Strict")
+        return response
+
+
+View = Callable[[Visit], Awaitable[web.Response]]
+
+
+class Page(Struct, frozen=True):
+    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
+
+    method: Literal["GET", "POST"]
+    path: str
+    view: View
+    is_live: bool = False

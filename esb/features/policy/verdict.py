@@ -1,0 +1,112 @@
+"""Checks a configuration against `policy.toml`. A rule that cannot be evaluated counts as broken."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import date, datetime, timedelta
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.config.sections.expressions import bus_time_zone
+from esb.errors import ConfigError, ExpressionError, Problem
+from esb.expressions import Program
+from esb.features.policy.facts import Checked, list_checked
+from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, has_policy, read_policy
+
+NOTICE: Final = timedelta(days=14)
+"""`esb check` warns this long before a waiver ends."""
+
+
+class Verdict(NamedTuple):
+    """The errors and warnings of the rules, and the breaches that waivers cover."""
+
+    problems: Sequence[Problem] = ()
+    waived: Sequence[Problem] = ()
+
+    @property
+    def errors(self) -> list[Problem]:
+        return [problem for problem in self.problems if problem.severity == "error"]
+
+
+def check_rules(config: Config, now: float) -> Verdict:
+    """The verdict at a time. Errors of the file itself are among its problems."""
+    if not has_policy(config):
+        return Verdict()
+    try:
+        policy = read_policy(config)
+    except ConfigError as error:
+        return Verdict(error.problems)
+    today = datetime.fromtimestamp(now, bus_time_zone(config)).date()
+    return _apply_waivers(policy, _find_breaches(config, policy), today)
+
+
+def require_rules(config: Config, now: float) -> None:
+    """Raises ConfigError when the configuration must not be applied."""
+    if errors := check_rules(config, now).errors:
+        raise ConfigError(errors)
+
+
+def require_no_new_breach(config: Config, before: Config | None) -> None:
+    """Raises ConfigError for breaches that `before` does not have. The date plays no part: every waiver counts. This is
+    the check of a start, which nobody may be watching."""
+    if not has_policy(config) or (before is not None and before.stable_hash == config.stable_hash):
+        return
+    policy = read_policy(config)
+    known = {(waiver.rule, waiver.at) for waiver in policy.waivers}
+    known |= set(() if before is None else _find_breaches(before, policy))
+    found = [problem for key, problem in _find_breaches(config, policy).items() if key not in known]
+    if errors := Verdict(found).errors:
+        raise ConfigError(errors)
+
+
+def _find_breaches(config: Config, policy: Policy) -> dict[tuple[str, str], Problem]:
+    """Each breach by its rule and its place."""
+    return {
+        (rule.name, item.at): config.locate(item.place, problem)
+        for item in list_checked(config)
+        for rule in policy.rules
+        if rule.spec.subject == item.subject and (problem := _check_rule(rule, item))
+    }
+
+
+def _check_rule(rule: Rule, item: Checked) -> Problem | None:
+    subject = "the bus" if item.subject == "bus" else f'{item.subject} "{item.place[1]}"'
+    try:
+        if not _is_true(rule.when, item.scope) or _is_true(rule.check, item.scope):
+            return None
+    except ExpressionError as error:
+        message = f'the rule "{rule.name}" cannot be evaluated for {subject}: {error}'
+        return Problem("E871", message, f"correct it in {POLICY_NAME}")
+    message = f'{subject} breaks the rule "{rule.name}": {rule.spec.about or " ".join(rule.spec.check.split())}'
+    code = "E870" if rule.spec.severity == "error" else "W870"
+    return Problem(code, message, f"correct it, or ask for a [[waive]] in {POLICY_NAME}", severity=rule.spec.severity)
+
+
+def _is_true(program: Program, scope: Mapping[str, Any]) -> bool:
+    value = program.evaluate(scope)
+    if not isinstance(value, bool):
+        raise ExpressionError(f"{program.text:.60} is neither true nor false")
+    return value
+
+
+def _apply_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> Verdict:
+    covered = {(waiver.rule, waiver.at) for waiver in policy.waivers if waiver.until >= today}
+    left = [problem for key, problem in breaches.items() if key not in covered]
+    waived = [replace(problem, severity="warning") for key, problem in breaches.items() if key in covered]
+    return Verdict([*left, *_warn_of_waivers(policy, breaches, today)], waived)
+
+
+def _warn_of_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> Iterator[Problem]:
+    for index, waiver in enumerate(policy.waivers):
+        name, hint = f'the waiver of the rule "{waiver.rule}" at {waiver.at}', "solve the problem, or set a later date"
+        if (waiver.rule, waiver.at) not in breaches:
+            found = ("W330", f"{name} covers nothing", 'remove it, or write at = "route.NAME", "target.NAME" or "bus"')
+        elif waiver.until < today:
+            found = ("W329", f"{name} ended on {waiver.until}", hint)
+        elif waiver.until - today <= NOTICE:
+            found = ("W871", f"{name} ends on {waiver.until}", hint)
+        else:
+            continue
+        yield policy.source_map.locate(("waive", index), Problem(*found, severity="warning"))

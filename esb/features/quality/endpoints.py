@@ -1,0 +1,166 @@
+"""Endpoints for data quality: accepted, refused and quarantined messages of each route by day, and drift."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Final, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, parse_action
+from esb.admin.request_types import AcceptDriftRequest, QualityRequest
+from esb.admin.serializers import NamedCount, NamedTime, WithNext, format_time
+from esb.admin.store import dead_letters
+from esb.config.model import RouteSpec
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.quality import daily_figures, field_profile
+from esb.features.quality.daily_figures import DayFigures
+from esb.message.source_names import source_name
+
+DEFAULT_DAYS: Final = 7
+_RULE_PREFIX: Final = "/"
+
+
+class Figures(TypedDict):
+    accepted: int
+    refused: int
+    quarantined: int
+    repaired: int
+    duplicates: int
+    items: int
+
+
+class NamedFigures(Figures):
+    name: str
+
+
+class SourceScore(NamedFigures):
+    sender: str
+    rules: list[NamedCount]
+
+
+class Score(NamedFigures):
+    rules: list[NamedCount]
+    days: list[NamedFigures]
+
+
+class RouteScore(Score):
+    sources: list[SourceScore]
+
+
+class RouteDrift(TypedDict):
+    name: str
+    news: list[NamedTime]
+
+
+class Quality(WithNext):
+    routes: list[RouteScore]
+    drift: list[RouteDrift]
+
+
+class DriftAccepted(WithNext):
+    agreed: int
+
+
+async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
+    """The figures of each route, the route with the most bad messages first. A route with several sources has the
+    figures of each."""
+    count = request.get("days") or DEFAULT_DAYS
+    if not 1 <= count <= 90:
+        raise BadRequest("days must be 1 to 90")
+    found: Sequence[DayFigures] = await control.query(
+        daily_figures.read_days, control.current_time - (count - 1) * 86_400
+    )
+    days_of_route: dict[str, list[DayFigures]] = {}
+    for day in found:
+        days_of_route.setdefault(day.route, []).append(day)
+    scores = {name: _score_route(days) for name, days in days_of_route.items()}
+    specs = control.config.routes
+    extra_names = {
+        source_name(name, number) for name, route in specs.items() for number in range(1, len(route.sources))
+    }
+    routes: list[RouteScore] = [
+        {**scores[name], "sources": _score_sources(scores, specs.get(name))}
+        for name in scores
+        if name not in extra_names
+    ]
+    routes.sort(key=lambda item: (-item["refused"] - item["quarantined"], item["name"]))
+    news = await list_drift(control)
+    command = f"esb quality agree {news[0]['name']}" if news else "esb quarantine list"
+    return {"routes": routes, "drift": news, "next": command}
+
+
+async def list_drift(control: ControlBus) -> list[RouteDrift]:
+    """The drift of each route: changes in its messages that no person has accepted yet."""
+    return [
+        {"name": route, "news": [{"name": text, "first": format_time(at)} for text, at in item.news.items()]}
+        for route, item in (await control.query(field_profile.read_baselines)).items()
+        if item.news
+    ]
+
+
+async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> DriftAccepted:
+    """Accepts the drift of a route, so that it is no longer reported."""
+    route, action = request["route"], parse_action(request, "agree")
+
+    def accept(transaction: Transaction) -> int:
+        dead_letters.log_action(transaction, action, f"route {route}")
+        return field_profile.accept_news(transaction, route)
+
+    return {"agreed": await control.access.commit(accept), "next": "esb quality"}
+
+
+def _score_sources(scores: Mapping[str, Score], route: RouteSpec | None) -> list[SourceScore]:
+    """The figures of each source of a route with several. The store has no figures for the first source: they are the
+    route's total minus the other sources."""
+    if route is None or len(route.sources) < 2:
+        return []
+    names = [source_name(route.name, number) for number in range(len(route.sources))]
+    others = [_count_figures(scores[name]) if name in scores else Counter[str]() for name in names[1:]]
+    first = _count_figures(scores[route.name])
+    for other in others:
+        first -= other
+    return [
+        {
+            "name": name,
+            "sender": spec.sender,
+            **_figures(figures.__getitem__),
+            "rules": [
+                {"name": key[1:], "count": n} for key, n in figures.most_common() if key.startswith(_RULE_PREFIX)
+            ],
+        }
+        for name, spec, figures in zip(names, route.sources, [first, *others], strict=True)
+    ]
+
+
+def _count_figures(item: Score) -> Counter[str]:
+    """The figures and the count of each rule, whose name gets a prefix."""
+    rules = {_RULE_PREFIX + rule["name"]: rule["count"] for rule in item["rules"]}
+    return Counter({name: count for name, count in item.items() if isinstance(count, int)} | rules)
+
+
+def _score_route(days: Sequence[DayFigures]) -> Score:
+    """The figures of one route over several days."""
+    rules: Counter[str] = Counter()
+    for day in days:
+        rules.update(day.rules)
+    ordered = sorted(rules, key=lambda rule: (-rules[rule], rule))
+    return {
+        "name": days[0].route,
+        **_figures(lambda name: sum(getattr(day, name) for day in days)),
+        "rules": [{"name": rule or "other reasons", "count": rules[rule]} for rule in ordered],
+        "days": [_day_row(day) for day in days],
+    }
+
+
+def _day_row(day: DayFigures) -> NamedFigures:
+    date = datetime.fromtimestamp(day.day * 86_400, UTC).date().isoformat()
+    return {"name": date, **_figures(lambda name: getattr(day, name))}
+
+
+def _figures(count: Callable[[str], int]) -> Figures:
+    return {
+        "accepted": count("accepted"), "refused": count("refused"), "quarantined": count("quarantined"),
+        "repaired": count("repaired"), "duplicates": count("duplicates"), "items": count("items"),
+    }  # fmt: skip

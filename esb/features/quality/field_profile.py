@@ -1,0 +1,221 @@
+"""The usual fields of a route's messages, and the deviations from them. Stores names, types and keyed hashes, no
+payload."""
+
+from __future__ import annotations
+
+import hmac
+import sqlite3
+from calendar import SATURDAY
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+from esb.features.quality.cell_kinds import Cell, as_cell
+
+LEARNING_MESSAGES: Final = 200
+"""Messages after which a baseline is complete, and anything else is new."""
+BLOCK_MESSAGES: Final = 100
+"""Messages whose share of missing values is compared with the baseline."""
+MIN_SHARE_CHANGE: Final = 0.25
+"""A difference of that share that is reported."""
+MAX_FIELDS: Final = 500
+"""With more fields than this the names count as data, and new ones are not reported."""
+MAX_VALUES: Final = 12
+"""A field with more values is no enumeration."""
+BASELINE_HOURS: Final = 24
+"""Full hours whose volume the last hour is compared with."""
+WEEK_HOURS: Final = 7 * 24
+VOLUME_FACTOR: Final = 5
+"""An hour with this many times more, or fewer, messages is reported."""
+
+_SOURCE: Final = "drift."
+_VOLUME = """SELECT hour, n FROM account WHERE book = 'messages' AND name = ? AND entry = 'accepted' AND hour >= ?
+AND hour < ?"""
+
+
+class Field(Struct, omit_defaults=True):
+    """One field: in how many messages it had a value, in all (`full`) and in this block (`late`); its types, and the
+    hashes of its values while there are few (None: there are many)."""
+
+    full: int = 0
+    late: int = 0
+    types: set[str] = set()
+    values: set[bytes] | None = set()
+
+
+class Baseline(Struct, omit_defaults=True):
+    """The baseline of one route: the fields, the number of messages, the row of the last one, and the deviations, each
+    with its time."""
+
+    contract: str = ""
+    count: int = 0
+    row: int = 0
+    hour: int = 0
+    fields: dict[str, Field] = {}
+    news: dict[str, float] = {}
+
+    def use_contract(self, contract: str) -> None:
+        """Starts anew with another contract, which describes other messages."""
+        if contract != self.contract:
+            self.contract, self.count, self.fields = contract, 0, {}
+
+    def learn(self, tree: Any, key: bytes, now: float) -> None:
+        """Adds one message."""
+        self._learn(_places(tree), key, now, is_complete=self.count >= LEARNING_MESSAGES)
+
+    def learn_parts(self, trees: Iterable[Any], key: bytes, now: float, *, is_typed: bool) -> None:
+        """Adds the parts of one message, which are not compared with each other. Without types an empty text is
+        missing, and a text has the kind that it looks like."""
+        is_complete = self.count >= LEARNING_MESSAGES
+        for tree in trees:
+            places = _places(tree) if is_typed else ((place, as_cell(value)) for place, value in _places(tree))
+            self._learn(places, key, now, is_complete=is_complete)
+
+    def _learn(self, places: Iterable[tuple[str, Any]], key: bytes, now: float, *, is_complete: bool) -> None:
+        found: dict[str, list[Any]] = {}
+        for place, value in places:
+            found.setdefault(place, []).append(value)
+        for place, values in found.items():
+            field = self.fields.get(place)
+            if field is None:
+                if len(self.fields) >= MAX_FIELDS:
+                    continue
+                field = self.fields[place] = Field()
+                self._add_news(is_complete, f"{place} is new", now)
+            self._learn_value(field, place, values, key, now, known=is_complete)
+        self.count += 1
+        if self.count % BLOCK_MESSAGES == 0:
+            self._compare_missing(now, known=is_complete)
+
+    def _learn_value(self, field: Field, place: str, values: list[Any], key: bytes, now: float, *, known: bool) -> None:
+        there = [value for value in values if value is not None]
+        field.full += bool(there)
+        field.late += bool(there)
+        seen: set[str] = set()
+        for value in there:
+            is_cell = type(value) is Cell
+            kind = value.kind if is_cell else _KINDS.get(type(value), "a text")
+            if is_cell and kind != "a number":
+                field.values = None  # dates and amounts are no enumeration, also when each file has only one
+            if kind not in field.types and not (is_cell and "a text" in field.types):
+                self._add_news(
+                    known and bool(field.types), f"{place} is {kind}, was {' or '.join(sorted(field.types))}", now
+                )
+                field.types.add(kind)
+            if field.values is None or type(value) in (dict, list) or (text := str(value)) in seen:
+                continue
+            seen.add(text)
+            mark = hmac.digest(key, text.encode(), "sha256")[:8]
+            if mark not in field.values:
+                few = known and field.full > LEARNING_MESSAGES // 2
+                self._add_news(few, f"{place} has a value that is new", now)
+                field.values.add(mark)
+                field.values = field.values if len(field.values) <= MAX_VALUES else None
+
+    def _compare_missing(self, now: float, *, known: bool) -> None:
+        """Compares, at the end of a block, how often each field is missing with the messages before."""
+        for place, field in self.fields.items():
+            before = self.count - BLOCK_MESSAGES
+            if known and before > 0 and field.full > field.late:  # else it is reported as new
+                was, share = 1 - (field.full - field.late) / before, 1 - field.late / BLOCK_MESSAGES
+                text = f"{place} is missing in {share:.0%} of messages, was {was:.0%}"
+                self._add_news(abs(share - was) > MIN_SHARE_CHANGE, text, now)
+            field.late = 0
+
+    def compare_volume(self, counts: Mapping[int, int], hour: int, now: float) -> None:
+        """Compares the volume of the last hour with the usual one."""
+        usual, last = _usual_volume(counts, hour), counts.get(hour, 0)
+        if usual and 0 < self.hour < hour and not usual / VOLUME_FACTOR <= last <= usual * VOLUME_FACTOR:
+            self._add_news(True, f"{last} messages arrived in an hour; usual: {usual:.0f}", now)
+        self.hour = hour
+
+    def _add_news(self, is_new: bool, text: str, now: float) -> None:
+        if is_new and len(self.news) < MAX_VALUES:
+            self.news.setdefault(text, now)
+
+
+def _usual_volume(counts: Mapping[int, int], hour: int) -> float:
+    """The messages that are expected in this hour; 0 when that is unknown.
+
+    A route with pauses is compared with the same hour a week ago, in its first week with the same hour of the working
+    day before. The hours on both sides must have been busy too, because the edges move with summer time.
+    """
+    before = [counts.get(item, 0) for item in range(hour - BASELINE_HOURS, hour)]
+    if min(before):
+        return sum(before) / BASELINE_HOURS
+    has_week = min(counts, default=hour) < hour - WEEK_HOURS
+    if not has_week and datetime.fromtimestamp(hour * 3600, UTC).weekday() >= SATURDAY:
+        return 0
+    same = hour - (WEEK_HOURS if has_week else BASELINE_HOURS)
+    is_busy = min(counts.get(item, 0) for item in (same - 1, same, same + 1)) >= VOLUME_FACTOR
+    return counts[same] if is_busy else 0
+
+
+_KINDS: Final[Mapping[type, str]] = {
+    dict: "a map",
+    list: "a list",
+    bool: "true or false",
+    int: "a number",
+    float: "a number",
+    Decimal: "a number",
+}
+
+
+def _places(tree: Any, above: str = "body") -> Iterator[tuple[str, Any]]:
+    """Each field of a tree with its value; the items of a list share one name."""
+    if isinstance(tree, dict):
+        for name, value in tree.items():
+            yield f"{above}.{name}", value
+            yield from _places(value, f"{above}.{name}")
+    elif isinstance(tree, list):
+        for item in tree:
+            yield from _places(item, f"{above}[]")
+
+
+_decode = msgspec.msgpack.Decoder(Baseline).decode
+
+
+def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
+    """The baseline of each route."""
+    rows = cursor_table.read_unnamed(db, _SOURCE).items()
+    return {source.removeprefix(_SOURCE): _decode(value) for source, value in rows}
+
+
+def read_news(db: sqlite3.Connection) -> dict[str, dict[str, float]]:
+    """The deviations of each route that has any. Baselines without that field are not decoded."""
+    rows = cursor_table.read_unnamed(db, _SOURCE, containing=b"news").items()
+    return {source.removeprefix(_SOURCE): news for source, value in rows if (news := _decode(value).news)}
+
+
+def read_volumes(db: sqlite3.Connection, route: str, hour: int) -> dict[int, int]:
+    """How many messages came to a route in that hour, and in each hour of the two weeks before it."""
+    return dict(db.execute(_VOLUME, (route, hour - 2 * WEEK_HOURS, hour + 1)).fetchall())
+
+
+def save_baselines(
+    transaction: Transaction, baselines: Mapping[str, Baseline], previous_news: Mapping[str, set[str]]
+) -> None:
+    """Saves baselines. `previous_news` are the earlier deviations: entries that an operator has accepted meanwhile are
+    removed."""
+    now = read_baselines(transaction.db)
+    for route, baseline in baselines.items():
+        for text in previous_news.get(route, ()):
+            if route in now and text not in now[route].news:
+                baseline.news.pop(text, None)
+        cursor_table.save(transaction.db, _SOURCE + route, "", msgspec.msgpack.encode(baseline))
+
+
+def accept_news(transaction: Transaction, route: str) -> int:
+    """Accepts the deviations of a route as usual from now on; returns their number."""
+    known = read_baselines(transaction.db).get(route)
+    if known is None or not known.news:
+        return 0
+    count, known.news = len(known.news), {}
+    save_baselines(transaction, {route: known}, {})
+    return count

@@ -1,0 +1,85 @@
+"""Sends each sender a summary of its rejected messages once per period, through the route of `[defaults] digests`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Final
+
+from msgspec import to_builtins
+
+from esb.clock import Clock
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.engine.store.store import Store
+from esb.errors import EsbError, describe
+from esb.features.quality import rejected
+from esb.message.source_names import source_name
+from esb.plugin.interfaces import Accept, Incoming
+
+SETTLE_S: Final = 10.0
+"""The last messages of a period may be written this long after its end."""
+
+
+class SenderDigests:
+    """The end of a period is committed with its digest: each period is sent once, also after a crash. `make_acceptor`
+    returns the acceptor of a route for the name of a source."""
+
+    def __init__(self, store: Store, clock: Clock, make_acceptor: Callable[[str, str], Accept]) -> None:
+        self._store = store
+        self._clock = clock
+        self._make_acceptor = make_acceptor
+        self._sent_until: dict[str, float] = {}
+
+    async def send_due(self, config: Config) -> None:
+        """Sends the digests whose period has ended. Raises EsbError when one could not be sent; the next call tries
+        again."""
+        failed = ""
+        for sender, (sources, period) in find_senders(config).items():
+            until = (self._clock.now() - SETTLE_S) // period * period
+            if self._sent_until.get(sender, 0.0) >= until:
+                continue
+            try:
+                await self._send(config, sender, sources, until)
+                self._sent_until[sender] = until
+            except EsbError as error:
+                failed = f"the digest for {sender} is not sent yet: {describe(error)}"
+        if failed:
+            raise EsbError(failed)
+
+    async def _send(self, config: Config, sender: str, sources: list[str], until: float) -> None:
+        name = f"digest.{sender}"
+        since = float(await self._store.checkpoint(name) or 0.0)
+        found = await self._store.query(rejected.read_rejected, sources, since, until)
+        if not found:
+            return
+        mask = build_mask(config)
+        groups = [{**to_builtins(item), "reason": mask.text(item.reason)} for item in found]
+        digest = {
+            "sender": sender, "since": _format_time(since) if since else None, "until": _format_time(until),
+            "count": sum(item.count for item in found), "groups": groups,
+        }  # fmt: skip
+        message = Incoming(
+            body=json.dumps(digest).encode(),
+            about={"name": sender, "path": {}, "query": {}},
+            source_id=f"{name}.{until:.0f}",
+            checkpoint=str(until).encode(),
+            media_type="application/json",
+        )
+        await self._make_acceptor(config.defaults.digests, name)(message)
+
+
+def find_senders(config: Config) -> dict[str, tuple[list[str], float]]:
+    """The sources and the period in seconds of each sender."""
+    found: dict[str, tuple[list[str], float]] = {}
+    for route in config.routes.values() if config.defaults.digests else ():
+        for number, source in enumerate(route.sources):
+            if source.sender:
+                names, period = found.get(source.sender, ([], float(source.digest)))
+                found[source.sender] = ([*names, source_name(route.name, number)], min(period, float(source.digest)))
+    return found
+
+
+def _format_time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")

@@ -1,0 +1,1 @@
+"""Replays: plans stored messages again, and sends the result at a rate."""

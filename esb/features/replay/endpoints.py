@@ -1,0 +1,280 @@
+"""Endpoints for replays at a rate: the dry run, the start, the progress and the stop. Each worker and node replays the
+items of its own store, at its share of the rate."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final, TypedDict, TypeVar
+
+from msgspec.structs import replace
+
+from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.changes.applying import PlanOutdated
+from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.held.dead_letter_commands import MAX_ROWS
+from esb.admin.held.dead_letter_details import PREVIEW_BYTES
+from esb.admin.messages.step_view import OutputJson
+from esb.admin.messages.waiting_reasons import HaltJson
+from esb.admin.request_parsing import (
+    ONLY_ROUTES,
+    BadRequest,
+    NotFound,
+    parse_action,
+    parse_integer,
+    parse_limit,
+    parse_required_selection,
+)
+from esb.admin.request_types import (
+    Named,
+    NoParameters,
+    PreviewRequest,
+    StartReplayRequest,
+    StopReplayRequest,
+    Withholding,
+)
+from esb.admin.serializers import WithNext, format_time
+from esb.engine.bus import Bus
+from esb.features.replay import replay_runs
+from esb.features.replay.replay_job import BATCH_ITEMS, Pace, ReplayJob, read_halts
+from esb.features.replay.replay_planning import open_planning, try_items
+from esb.features.replay.replay_runs import ReplayRun
+from esb.features.replay.replay_trials import (
+    DEFAULT_RATE,
+    DEFAULT_WAIT,
+    SELECTION_OPTIONS,
+    TrialJson,
+    count_replaced_edits,
+    count_unstored,
+    count_verdicts,
+    is_sent,
+    select_items,
+    selection_command,
+    trial_json,
+)
+from esb.plugin.option_types import Duration, Rate
+
+U = TypeVar("U", Duration, Rate)
+MAX_TRIED: Final = 200
+"""Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
+MAX_OUTPUTS: Final = 3
+"""Outputs of one item that a dry run shows."""
+MAX_RECORDED_IDS: Final = 50
+"""Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
+_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
+
+
+class TrialDetails(TrialJson):
+    sent: bool
+    outputs: list[OutputJson]
+
+
+class TargetHalt(HaltJson):
+    name: str
+
+
+class ReplayPreview(WithNext):
+    selected: int
+    not_kept: int
+    last: str | None
+    tried: int
+    ready: int
+    replaces_edits: int
+    counts: dict[str, int]
+    deliveries: list[TrialDetails]
+    halts: list[TargetHalt]
+    configuration: str
+
+
+class ReplayStarted(WithNext):
+    name: str
+    selected: int
+
+
+class FailedItem(TypedDict):
+    id: str
+    reason: str
+
+
+class OpenItem(TypedDict):
+    id: str
+    target: str
+
+
+class ReplayJson(TypedDict):
+    """A `ReplayRun` in a response."""
+
+    name: str
+    kind: str
+    selection: dict[str, object]
+    through: str
+    rate: str
+    actor: str
+    why: str
+    started: str
+    last: str
+    selected: int
+    phase: replay_runs.Phase
+    note: str
+    replayed: int
+    succeeded: int
+    had: int
+    skipped: int
+    failed: list[FailedItem]
+    open: list[OpenItem]
+    left: int
+    command: str
+
+
+class ReplayList(TypedDict):
+    replays: list[ReplayJson]
+
+
+class ReplayStopped(WithNext):
+    stopped: int
+
+
+async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
+    """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
+    planned; `deliveries` shows the first planned ones."""
+    items, through = await control.query(select_items, request, MAX_ROWS), request.get("through") or "now"
+    redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
+    trials: list[DeliveryTrial] = []
+    shown: list[TrialDetails] = []
+    async with open_planning(control, through) as planning:
+        for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
+            batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
+            shown += [
+                await describe_trial(control, item, redactor, request, request["kind"])
+                for item in batch[: limit - len(shown)]
+            ]
+            trials += [replace(item, outputs=tuple(replace(out, body=b"") for out in item.outputs)) for item in batch]
+    ready = [item for item in trials if is_sent(item, request["kind"])]
+    return {
+        "selected": len(items),
+        "not_kept": await control.query(count_unstored, request),
+        "last": format_time(items[-1].accepted_at) if items else None,
+        "tried": len(trials),
+        "ready": len(ready),
+        "replaces_edits": count_replaced_edits(ready, through),
+        "counts": count_verdicts(trials),
+        "deliveries": shown,
+        "halts": [{"name": name, **halt} for name, halt in (await read_halts(control, ready)).items()],
+        "configuration": control.config.stable_hash,
+        "next": f"{selection_command(request, 'replay')} --through {through}" if ready else "esb status",
+    }
+
+
+async def describe_trial(
+    control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Withholding, kind: str
+) -> TrialDetails:
+    """A trial with its outputs, as the caller may see it."""
+    journey = await control.past_configs.read_journey(trial.id)
+    body = await control.access.read_shown(journey.body, journey.body_file, 0, redactor.searched_bytes)
+    redactor = await redactor.with_stored(control.access, journey, body)
+    redactor = redactor.with_body(trial.edited_body)
+    outputs: list[OutputJson] = [
+        {
+            "target": item.target or trial.target,
+            "body": await redactor.redact_output(item.body, item.media, PREVIEW_BYTES),
+        }
+        for item in trial.outputs[:MAX_OUTPUTS]
+    ]
+    return {
+        **trial_json(trial),
+        "failure": redactor.redact_text(trial.failure),
+        "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
+        "sent": is_sent(trial, kind),
+        "outputs": outputs,
+    }
+
+
+async def start_replay(control: ControlBus, request: StartReplayRequest) -> ReplayStarted:
+    """Starts a replay and returns at once. A second request with the same name starts nothing."""
+    bus, name, through = control.require_bus(), request["name"], request.get("through") or "now"
+    if not _NAME.fullmatch(name):
+        raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
+    parse_required_selection(request)
+    rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
+    wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
+    command = f"esb replays show {name}"
+    if known := await control.query(replay_runs.read_run, name):
+        return {"name": name, "next": command, "selected": known.selected}
+    async with open_planning(control, through):
+        items = await control.query(select_items, request, MAX_ROWS)
+    if request.get("configuration") not in (None, "", bus.config.stable_hash):
+        raise PlanOutdated("the configuration has changed since the dry run: look at a new one")
+    action, now = parse_action(request, "replay"), bus.clock.now()
+    run = ReplayRun(
+        name=name, kind=request["kind"], selection=_recorded_selection(request), through=through, rate=str(rate),
+        actor=action.actor, why=action.why, started=now, last=now, bus_started=bus.started, selected=len(items),
+    )  # fmt: skip
+    pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
+    job = ReplayJob(control, run, items, pace)
+    if len(items) > 0 and await control.access.commit(partial(replay_runs.begin_run, run=run)):
+        bus.tasks.start(job.run(), name=f"replay {name}")
+    return {"name": name, "next": command, "selected": len(items)}
+
+
+def parse_option(kind: type[U], option: str, text: str) -> U:
+    """A rate or a duration. Raises BadRequest."""
+    try:
+        return kind.parse(text)
+    except ValueError as error:
+        raise BadRequest(f"{option}: {error}") from None
+
+
+def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
+    selection = {name: request[name] for name in (*SELECTION_OPTIONS, ONLY_ROUTES) if request.get(name)}
+    ids = request.get("ids") or ()
+    return selection | ({"ids": list(ids[:MAX_RECORDED_IDS])} if ids and not request.get("all") else {})
+
+
+def _share(bus: Bus, own: int, total: int | None) -> float:
+    """This store's share of the rate: by its share of the items where their `total` is known, else an equal one."""
+    if total:
+        return own / max(own, total, 1)
+    return 1 / max(bus.cluster.workers.count, 1 + len(bus.cluster.membership.member_list.members))
+
+
+async def list_replays(control: ControlBus, request: NoParameters) -> ReplayList:
+    """The replays with their progress."""
+    redactor = await control.redactor({}, "")
+    return {"replays": [_run_json(control, run, redactor) for run in await control.query(replay_runs.read_runs)]}
+
+
+async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
+    """The progress of one replay. Raises NotFound."""
+    return _run_json(control, await _find_run(control, request), await control.redactor({}, ""))
+
+
+async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
+    """Stops a replay: nothing more is sent. Items that were sent are still delivered. Raises NotFound."""
+    run, action = await _find_run(control, request), parse_action(request, "stop replay")
+    stopped = await control.access.commit(partial(replay_runs.stop_run, name=run.name, act=action))
+    return {"stopped": int(stopped), "next": f"esb replays show {run.name}"}
+
+
+async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
+    run = await control.query(replay_runs.read_run, request["name"])
+    if run is None:
+        raise NotFound(f"there is no replay {request['name']!r:.60}")
+    return run
+
+
+def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
+    is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
+    selection = {name: value for name, value in run.selection.items() if name != ONLY_ROUTES}
+    return {
+        "name": run.name, "kind": run.kind, "selection": selection, "through": run.through, "rate": run.rate,
+        "actor": run.actor, "why": run.why, "started": format_time(run.started), "last": format_time(run.last),
+        "selected": run.selected, "phase": "interrupted" if is_orphan else run.phase,
+        "note": redactor.redact_text(run.note),
+        "replayed": run.replayed, "succeeded": run.succeeded, "had": run.had, "skipped": run.skipped,
+        "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
+        "open": [{"id": item.id, "target": item.target} for item in run.open],
+        "left": run.selected - run.replayed - run.had - run.skipped,
+        "command": f"{selection_command({'kind': run.kind, **run.selection}, 'replay')} --through {run.through}",
+    }  # fmt: skip

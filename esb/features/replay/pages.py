@@ -1,0 +1,81 @@
+"""The pages of a replay: the dry run with the form that starts it, and the progress with the button that stops it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import Final
+
+from aiohttp import web
+
+from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.rendering import command, url
+from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.waiting_update import read_outdated
+from esb.features.replay.replay_trials import DEFAULT_WAIT
+
+PAGE_RATE: Final = "10/s"
+"""The rate that the form proposes."""
+MAX_SHOWN: Final = 10
+
+
+async def show_dry_run(visit: Visit) -> web.Response:
+    return await _render_dry_run(visit, await read_selection(visit), visit.request.query)
+
+
+async def _render_dry_run(
+    visit: Visit, selection: HeldSelection, given: Mapping[str, str], refusal: Refused | None = None
+) -> web.Response:
+    """Each view gives its form a new name, under which the replay starts only once."""
+    through = given.get("through") or "now"
+    found = await visit.get("/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN)
+    visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
+    return visit.render(
+        "replay_dry_run.html",
+        http_status=refusal.status if refusal else 200,
+        selection=selection,
+        seen=selection.up_to(found["last"]),
+        through=through,
+        found=found,
+        outdated={item["name"]: await read_outdated(visit, item["name"]) for item in found["halts"]},
+        name=secrets.token_hex(6),
+        typed={"rate": given.get("rate") or PAGE_RATE, "wait": given.get("wait") or DEFAULT_WAIT},
+        reason=given.get("reason", ""),
+        **({"notice": Notice("failing", f"Nothing was sent: {refusal}.")} if refusal else {}),
+    )
+
+
+async def start(visit: Visit) -> web.Response:
+    selection, form = await read_selection(visit), await visit.form()
+    fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
+    is_filter = bool(selection.fields) and "ids" not in selection.fields
+    try:
+        found = await visit.post("/replays", **selection.parameters, **fields, all=is_filter)
+    except Refused as error:
+        return await _render_dry_run(visit, selection, form, error)
+    missing = "; ".join(f"{item['name']}: {item['reason'] or item['state']}" for item in found.get("absent", ()))
+    notice = Notice("attention", f"The replay did not start everywhere. {missing}") if missing else None
+    if not found["selected"]:
+        return visit.redirect(url("/ui/held", selection.kind), notice or Notice("info", "Nothing is left to replay."))
+    return visit.redirect(url("/ui/replays", found["name"]), notice)
+
+
+async def list_replays(visit: Visit) -> web.Response:
+    found = await visit.get("/replays")
+    runs = sorted(found["replays"], key=lambda run: run["started"], reverse=True)
+    return visit.render("replays.html", found=found, runs=runs)
+
+
+async def show_replay(visit: Visit) -> web.Response:
+    run = await visit.get("/replays/{name}", name=visit.request.match_info["name"])
+    selection = HeldSelection(run["kind"], run["selection"]) if run["kind"] in TITLES else None
+    return visit.render("replay.html", run=run, selection=selection)
+
+
+async def stop(visit: Visit) -> web.Response:
+    name = visit.request.match_info["name"]
+    if (await visit.post("/replays/{name}/stop", name=name))["stopped"]:
+        notice = Notice("ok", "The replay is stopped.", command("replays", "stop", name))
+    else:
+        notice = Notice("info", "The replay had ended before.")
+    return visit.redirect(url("/ui/replays", name), notice)

@@ -1,0 +1,376 @@
+"""`dead replay --through`, `messages replay` and `waiting replay`: plans deliveries again, shows the result, and lets
+the bus send it at a growing rate."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import secrets
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+from msgspec import Struct
+
+from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.cli.client import call_api, load_reachable_config, record_view
+from esb.cli.config_files import load_config
+from esb.cli.local_time import read_typed_times
+from esb.cli.message_names import read_names
+from esb.cli.options import config_option, json_option
+from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
+from esb.cli.send_again import send_again
+from esb.cli.terminal import print_line
+from esb.cli.waiting_update import print_report, request_report
+from esb.config.model import Config
+from esb.features.replay.commands import follow_replay, print_progress
+from esb.features.replay.replay_trials import (
+    DEFAULT_RATE,
+    DEFAULT_WAIT,
+    VERDICT_WORDS,
+    check_runs,
+    check_through,
+    count_replaced_edits,
+    count_unstored,
+    count_verdicts,
+    is_sent,
+    select_items,
+    targets_of,
+    trial_json,
+)
+from esb.plugin.registry import Registry
+from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+    from esb.engine.store.reader import Reader
+
+BATCH_SIZE = 50
+"""Deliveries in one request."""
+MAX_DELIVERIES = 10_000
+"""Deliveries in one replay."""
+MAX_SHOWN = 20
+"""Deliveries that are printed."""
+
+
+class ReplayOptions(Struct, frozen=True):
+    """The options of a replay. `through` is the configuration that plans the deliveries, `rate` the highest rate,
+    `wait` how long to wait for the outcomes of one step."""
+
+    through: str
+    diff: bool
+    rate: str
+    wait: str
+    why: str
+
+
+_REPLAY_OPTIONS = (
+    click.option(
+        "--through",
+        metavar="plan:HASH|now|sent",
+        help="Plan the messages again: with the configuration of a plan (plan:HASH) or the running "
+        "one (now), or send them as before (sent).",
+    ),
+    click.option("--diff", is_flag=True, help="Only compare the old with the new output; nothing is sent."),
+    click.option("--rate", default=DEFAULT_RATE, help="The highest rate. It starts with one and doubles each second."),
+    click.option(
+        "--wait",
+        default=DEFAULT_WAIT,
+        help="How long to wait for the outcomes of each step. Increase it for a slow target.",
+    ),
+)
+
+
+def replay_options(command: Any) -> Any:
+    """Adds `--through --diff --rate --wait` to a command."""
+    for option in reversed(_REPLAY_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.command("replay", epilog="Example: esb messages replay --route orders --since 2026-03-01 --target erp --diff")
+@click.argument("name", metavar="[ID|KEY]", required=False)
+@click.option("--route", help="Only messages of this route.")
+@click.option("--target", help="Only deliveries to this target.")
+@click.option("--since", help="Only messages accepted from this time on.")
+@click.option("--until", help="Only messages accepted up to this time.")
+@click.option(
+    "--config-hash",
+    "--table",
+    "table",
+    metavar="HASH",
+    help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
+)
+@click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
+@click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+@replay_options
+@config_option
+@json_option
+@click.pass_context
+def replay_messages(
+    context: click.Context, /, file: Path | None, as_json: bool, through: str | None, diff: bool, rate: str, wait: str,
+    why: str, name: str | None, **which: Any,
+) -> None:  # fmt: skip
+    """Send delivered messages to a target again, the oldest first, marked as a replay. They are planned again by the
+    running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
+    --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
+    if name is not None:
+        send_again(file or context.obj, name, which, {"through": through or "now", "dry": diff, "reason": why}, as_json)
+        return
+    if not (which["route"] and which["target"]):
+        raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
+    options = ReplayOptions(through or "now", diff, rate, wait, why)
+    words = " ".join(f"--{key} {shlex.quote(value)}" for key, value in which.items() if value and key != "first_time")
+    run_replay(file or context.obj, {**which, "kind": "delivered"}, options, as_json, f"esb messages replay {words}")
+
+
+@click.command("replay", epilog="Example: esb waiting replay erp --through now --diff")
+@click.argument("target")
+@click.option(
+    "--through",
+    metavar="plan:HASH|now",
+    default="now",
+    help="Plan with the running configuration (now) or with the one of a plan (plan:HASH).",
+)
+@click.option("--diff", is_flag=True, help="Only compare the waiting with the new output; nothing is changed.")
+@click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+@config_option
+@json_option
+@click.pass_context
+def replan_waiting(
+    context: click.Context, target: str, through: str, diff: bool, why: str, file: Path | None, as_json: bool
+) -> None:
+    """Plan the waiting deliveries of a target again. They keep their position and their ID. Deliveries that are being
+    sent, are in the broker, may have reached the target, or were corrected by a person are not changed. With the
+    running configuration, deliveries that it would not make are parked."""
+    if through == "sent":
+        raise CommandError("--through sent: waiting deliveries were not sent yet; write now or plan:HASH", 2)
+    request = {"kind": "waiting", "target": target}
+    run_replay(
+        file or context.obj, request, ReplayOptions(through, diff, "", "", why), as_json, f"esb waiting replay {target}"
+    )
+
+
+def run_replay(
+    file: Path | None, request: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str
+) -> None:
+    """Shows or sends the replay. Ends with 1 when a delivery fails again."""
+    if request.get("since") or request.get("until"):
+        request = read_typed_times(request, load_config(file)[0])
+    trials, unstored, others = _try_deliveries(file, request, options.through)
+    if not trials:
+        hint = (
+            f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
+            if others
+            else ""
+        )
+        hint += f"; {_describe_unstored(unstored)}" if unstored else ""
+        raise CommandError(f"there is nothing to replay{hint}", 1)
+    trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
+    ready = [item for item in trials if is_sent(item, request["kind"])]
+    response: dict[str, Any] = {
+        "deliveries": [trial_json(item) for item in trials],
+        "counts": count_verdicts(trials),
+        "others": others,
+        "has_more": has_more,
+        "not_kept": unstored,
+    }
+    if options.diff:
+        record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
+        response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
+        response["next"] = f"{command} --through {options.through}" if ready else "esb status"
+        if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):
+            response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
+    elif request["kind"] == "waiting":
+        response |= _replan(file, request["target"], ready, options)
+        response["next"] = f"esb waiting --target {request['target']}"
+    else:
+        _check_halts(file, ready)
+        response |= _send(file, request, ready, options)
+        more = " --first-time" if request["kind"] == "delivered" else ""
+        more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
+        response["next"] = (
+            f"{command} --through {options.through}{more}" if response["left"] or has_more else "esb status"
+        )
+        if response["open"] and response["open"][0]["target"]:
+            response["next"] = f"esb waiting --target {response['open'][0]['target']}"
+    print_response(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
+    print_next(response)
+    if response.get("failed"):
+        raise CommandError("the replay stopped at the first delivery that failed again", 1)
+    if response.get("open"):
+        raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
+    if response.get("phase", "done") != "done":
+        raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
+
+
+def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
+    """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
+    outcome."""
+    selection = targets_of(items)
+    for row in call_api(file, "GET", "/status", local=False)["targets"] if items else ():
+        if row["name"] in selection and row["halt"] is not None:
+            text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
+            raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
+
+
+def _resume_command(target: Any) -> str:
+    """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
+    name, halt = target["name"], target["halt"]
+    resume = f"esb resume target {name}"
+    if halt["kind"] != "bus" and halt["type"] != resume:
+        return str(halt["type"])
+    return f"{resume} --update" if target["waiting"] else resume
+
+
+def _try_deliveries(
+    file: Path | None, request: Mapping[str, Any], through: str
+) -> tuple[list[DeliveryTrial], int, list[str]]:
+    """The selected deliveries of all stores on this machine, planned again, the oldest first; how many are missing
+    because they were not kept; and the other nodes of the group."""
+    from esb.admin.request_parsing import BadRequest, parse_selection
+    from esb.cli.offline_store import read_other_nodes
+    from esb.cli.plan import silence_logging
+    from esb.engine.store.reader import open_reader
+    from esb.engine.store.sqlite.locations import find_stores
+    from esb.errors import ConfigError, StoreError
+
+    try:
+        parse_selection(request)
+        with _open_config(file, through) as (config, registry, running), silence_logging():
+            trials, unstored = [], 0
+            for store in find_stores(config.data_folder).values():
+                with open_reader(store, seconds=600.0) as reader:
+                    unstored += reader.query(count_unstored, request)
+                    trials += [
+                        check_runs(item, config, running)
+                        for item in asyncio.run(
+                            _read_trials(reader, store, config, registry, {**request, "through": through})
+                        )
+                    ]
+            others = read_other_nodes(config.data_folder)
+    except (BadRequest, ConfigError) as error:
+        raise CommandError(str(error), 2) from error
+    except StoreError as error:
+        raise CommandError(f"{error.code} {error}", 3) from error
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others
+
+
+async def _read_trials(
+    reader: Reader, store: Path, config: Config, registry: Registry, request: Mapping[str, Any]
+) -> list[DeliveryTrial]:
+    from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
+    from esb.admin.dry_run.replan import open_replanner
+    from esb.clock import SystemClock
+    from esb.config.pseudonyms import build_mask
+    from esb.plugin.watchdog import Watchdog
+
+    rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES + 1)]
+    stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
+    watchdog = Watchdog(float(config.bus.step_timeout))
+    with watchdog.watching():
+        async with open_replanner(config, registry, SystemClock(), watchdog) as rerun:
+            trials = try_stored(stored, rerun, build_mask(config), as_sent=request["through"] == "sent")
+            return await asyncio.to_thread(list, trials)
+
+
+@contextmanager
+def _open_config(file: Path | None, through: str) -> Iterator[tuple[Config, Registry, Config]]:
+    """The configuration that `--through` names, with its plugins, and the running one."""
+    from esb.cli.running_config import open_planned_config, open_running_config
+
+    check_through(through)
+    config, registry = load_config(file)
+    with open_running_config(file, config, registry) as running:
+        if through.startswith("plan:"):
+            with open_planned_config(through.removeprefix("plan:"), running, config, registry) as planned:
+                yield *planned, running.config
+        else:
+            yield running.config, running.registry, running.config
+
+
+def _send(
+    file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
+) -> dict[str, Any]:
+    """Lets the bus replay exactly the items that were planned here, and waits for the end."""
+    fields = {
+        **request, "name": secrets.token_hex(6), "ids": [item.id for item in items], "all": not request.get("ids"),
+        "total": str(len(items)), "through": options.through, "rate": options.rate, "wait": options.wait,
+        "reason": options.why,
+    }  # fmt: skip
+    config, _ = load_reachable_config(file)
+    selected = call_api(config, "POST", "/replays", fields, local=False)["selected"] if items else 0
+    if not selected:
+        return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
+    run = follow_replay(config, fields["name"])
+    return {**run, "had": run["had"] + len(items) - selected}
+
+
+def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], options: ReplayOptions) -> dict[str, Any]:
+    """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
+    the running configuration, on all nodes and without a limit."""
+    if options.through == "now":
+        report = request_report(load_reachable_config(file)[0], target, True, options.why or None)
+        print_report(report)
+        count = count_findings(report, REPLACED)
+        return {"replanned": count, "had": max(len(items) - count, 0), "has_more": False, "update": report}
+    count = 0
+    for start in range(0, len(items), BATCH_SIZE):
+        batch = items[start : start + BATCH_SIZE]
+        request = {
+            "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
+            "reason": options.why or f"through {options.through}",
+        }
+        count += len(call_api(file, "POST", "/replan", request, local=False)["replayed"])
+    return {"replanned": count, "had": len(items) - count}
+
+
+def _encode_outputs(outputs: Any) -> str:
+    return base64.b64encode(msgspec.msgpack.encode(outputs)).decode()
+
+
+def _print_trials(file: Path | None, response: Any) -> None:
+    names = read_names(file, [item["id"] for item in response["deliveries"][:MAX_SHOWN]])
+    for item in response["deliveries"][:MAX_SHOWN]:
+        print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
+        for line in item["details"] or ["same content as before"]:
+            print_line(f"    {line}")
+    if len(response["deliveries"]) > MAX_SHOWN:
+        print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
+    _print_counts(response)
+    if count := response["replaces_edits"]:
+        print_line(f"! edited bodies that would be replaced: {count}; the replay starts from the message as it came in")
+
+
+def _print_counts(response: Any) -> None:
+    may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
+    for verdict, n in response["counts"].items():
+        warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
+        print_line(f"{n} {VERDICT_WORDS[verdict]}{warning}")
+    if response["has_more"]:
+        print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
+    if response["not_kept"]:
+        print_line(f"! {_describe_unstored(response['not_kept'])}")
+    print_other_nodes(response["others"], "the same command")
+
+
+def _describe_unstored(count: int) -> str:
+    return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
+
+
+def _print_outcome(response: Any) -> None:
+    if "update" in response:  # its report has named the deliveries that were parked or left
+        counts = {verdict: n for verdict, n in response["counts"].items() if verdict in ("changes", "same")}
+        response = {**response, "counts": counts, "others": [], "had": 0}
+    _print_counts(response)
+    if "replanned" in response:
+        print_line(f"{response['replanned']} planned again")
+        if response["had"]:
+            print_line(f"{response['had']} not changed: they are edited or sent, or could arrive twice or out of order")
+        return
+    print_progress(response)

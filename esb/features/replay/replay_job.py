@@ -1,0 +1,234 @@
+"""Runs one replay in the bus: one item first, then twice as many in each step, up to the rate. Each step waits for the
+outcomes of the one before."""
+
+from __future__ import annotations
+
+import logging
+import math
+import sqlite3
+from collections import deque
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.held.dead_letter_commands import write_outputs
+from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
+from esb.admin.store import message_queries
+from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.errors import EsbError, describe
+from esb.features.replay import replay_runs
+from esb.features.replay.replay_members import has_failed_elsewhere, has_other_members
+from esb.features.replay.replay_planning import Planning, open_planning, try_items
+from esb.features.replay.replay_runs import Phase, ReplayRun, Setback
+from esb.features.replay.replay_trials import Selected, is_sent, targets_of
+
+log = logging.getLogger("esb.admin")
+
+BATCH_ITEMS: Final = 50
+"""Items that are planned and committed together."""
+POLL_S: Final = 0.1
+ASK_OTHERS_S: Final = 2.0
+SAVE_RETRY_S: Final = 5.0
+MAX_SETBACKS: Final = 20
+"""Failures that the record of a replay names."""
+
+Groups = deque[list[Selected]]
+"""Items in groups that no commit may divide."""
+
+
+class Pace(Struct, frozen=True):
+    """The highest rate of this store, and how long a step waits for its outcomes."""
+
+    per_second: float
+    wait_s: float
+
+    def next_size(self, size: int) -> int:
+        """The size of the step after one of this size."""
+        return max(1, min(size * 2, math.floor(self.per_second)))
+
+    def duration_s(self, size: int) -> float:
+        """The least time from the start of a step to the start of the next."""
+        return max(1.0, size / self.per_second)
+
+
+class _Ended(Exception):
+    """The replay cannot go on."""
+
+    def __init__(self, phase: Phase, note: str = "") -> None:
+        self.phase, self.note = phase, note
+
+
+class ReplayJob:
+    """The work of one store for one replay."""
+
+    def __init__(self, control: ControlBus, run: ReplayRun, items: Sequence[Selected], pace: Pace) -> None:
+        self._control = control
+        self._bus = control.require_bus()
+        self._run = run
+        self._items = items
+        self._pace = pace
+        self._configuration = self._bus.config.stable_hash
+
+    async def run(self) -> None:
+        """Returns when the replay has ended and its record says why. No error of a replay ends the bus."""
+        end = _Ended("done")
+        try:
+            await self._send_all()
+        except _Ended as ended:
+            end = ended
+        except Exception as error:
+            log.warning("replay %s: %s", self._run.name, describe(error), exc_info=not isinstance(error, EsbError))
+            end = _Ended("halted", describe(error))
+        while not await self._save_end(end):
+            await self._bus.clock.sleep(SAVE_RETRY_S)
+
+    async def _save_end(self, end: _Ended) -> bool:
+        try:
+            await self._control.access.commit(
+                partial(replay_runs.end_run, name=self._run.name, phase=end.phase, note=end.note)
+            )
+        except EsbError:  # the store reports its own trouble
+            return False
+        return True
+
+    async def _send_all(self) -> None:
+        clock, size, next_step = self._bus.clock, 1, 0.0
+        groups = await self._control.query(_group_by_batch, self._items)
+        async with open_planning(self._control, self._run.through) as planning:
+            while groups:
+                await self._wait_for_turn(next_step)
+                began, step = clock.now(), _take(groups, size)
+                if sent := await self._send_step(planning, step):
+                    next_step, size = began + self._pace.duration_s(sent), self._pace.next_size(size)
+
+    async def _wait_for_turn(self, moment: float) -> None:
+        """Waits for the time of the next step. Raises _Ended when the replay has failed in another store, whose record
+        has the reason."""
+        clock, name = self._bus.clock, self._run.name
+        while has_other_members(self._bus):
+            await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
+            own = await self._control.query(replay_runs.read_run, name)
+            if own is None or own.phase != "running" or await has_failed_elsewhere(self._bus, name):
+                raise _Ended("stopped")
+            if clock.now() >= moment:
+                return
+        await clock.sleep(moment - clock.now())
+
+    async def _send_step(self, planning: Planning, groups: Groups) -> int:
+        """Sends the items and counts their outcomes. Returns how many were sent."""
+        sent: list[str] = []
+        try:
+            while groups:
+                sent += await self._send_batch(planning, list(chain(*_take(groups, BATCH_ITEMS))))
+        except _Ended:
+            await self._await_outcomes(sent)
+            raise
+        await self._await_outcomes(sent)
+        return len(sent)
+
+    async def _send_batch(self, planning: Planning, items: Sequence[Selected]) -> list[str]:
+        control = self._control
+        if not self._bus.accepting:
+            raise _Ended("interrupted")
+        if self._bus.config.stable_hash != self._configuration:
+            raise _Ended("halted", "the configuration has changed since the replay began")
+        if self._run.through in ("now", "sent"):  # new rows of a lookup make a new configuration with the same name
+            planning = Planning(self._bus.config, self._bus.registry, planning.as_sent)
+        ready = [item for item in await try_items(control, planning, items) if is_sent(item, self._run.kind)]
+        for name, halt in (await read_halts(control, ready)).items():
+            raise _Ended("halted", f"{name} accepts nothing now, {halt['why']}")
+        deliveries = {
+            item.id: await write_outputs(control, () if planning.as_sent else item.outputs)
+            for item in ready
+            if item.target
+        }
+        messages, skipped = [item.id for item in ready if not item.target], len(items) - len(ready)
+        sent = await control.access.commit(
+            lambda transaction: replay_runs.send_step(transaction, self._run.name, deliveries, messages, skipped)
+        )
+        if sent is None:
+            raise _Ended("stopped")
+        self._bus.outbound.wake()
+        return sent
+
+    async def _await_outcomes(self, sent: Sequence[str]) -> None:
+        """Waits until each item has arrived or failed, or the time is over. Raises _Ended unless all have arrived."""
+        clock, pending = self._bus.clock, list(sent)
+        deadline = clock.now() + self._pace.wait_s
+        troubles: Mapping[str, Setback] = {}
+        while pending:
+            is_late = clock.now() > deadline
+            troubles = {**_failures(troubles), **await self._control.query(read_troubles, pending)}
+            pending = [] if is_late else [name for name, item in troubles.items() if not item.reason]
+            await clock.sleep(POLL_S if pending else 0)
+        failed, late = list(_failures(troubles).values()), [item for item in troubles.values() if not item.reason]
+        if sent:
+            await self._control.access.commit(
+                lambda transaction: replay_runs.count_outcomes(
+                    transaction, self._run.name, len(sent) - len(troubles), failed[:MAX_SETBACKS], late[:MAX_SETBACKS]
+                )
+            )
+        if troubles:
+            raise _Ended("failed" if failed else "slow")
+
+
+def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups:
+    """Each item alone, except for a batch that its target may have: a part would be sent under a new id."""
+    batch_of = delivery_batches.read_maybe_sent(db, [item.row for item in items if not item.is_message])
+    groups: dict[str | Selected, list[Selected]] = {}
+    for item in items:
+        groups.setdefault(item if item.is_message else batch_of.get(item.row, item), []).append(item)
+    return deque(groups.values())
+
+
+def _take(groups: Groups, items: int) -> Groups:
+    """Removes and returns the first groups that have this many items together."""
+    taken: Groups = deque()
+    while groups and items > 0:
+        taken.append(groups.popleft())
+        items -= len(taken[-1])
+    return taken
+
+
+def _failures(troubles: Mapping[str, Setback]) -> dict[str, Setback]:
+    return {name: item for name, item in troubles.items() if item.reason}
+
+
+async def read_halts(control: ControlBus, trials: Sequence[DeliveryTrial]) -> dict[str, HaltJson]:
+    """The targets of these items that accept nothing now, with the reason. Their deliveries would have no outcome."""
+    halts = await control.backlog.read_halts()
+    return {name: halt for name in sorted(targets_of(trials)) if (halt := halt_json(name, halts.get(name)))}
+
+
+def read_troubles(db: sqlite3.Connection, sent: Sequence[str]) -> dict[str, Setback]:
+    """The sent items that have not arrived. An item is the id of a message, or the ids of deliveries with spaces."""
+    found = {item: [trouble for name in item.split() for trouble in _troubles_of(db, name)] for item in sent}
+    return {item: max(troubles, key=lambda one: bool(one.reason)) for item, troubles in found.items() if troubles}
+
+
+def _troubles_of(db: sqlite3.Connection, name: str) -> list[Setback]:
+    number = message_queries.find_delivery(db, name)
+    if number is not None:
+        rows = message_queries.deliveries(db, after=number - 1, limit=1, with_attempts=True)
+        return [_delivery_trouble(row) for row in rows if row.state != "delivered"]
+    journey = message_queries.journey(db, name)
+    if journey is None:  # it has arrived, and was pruned
+        return []
+    if journey.message.state in HELD_STATES and journey.message.reason:
+        return [Setback(name, "", journey.message.reason)]
+    troubles = [_delivery_trouble(row) for row in journey.deliveries if row.state not in ("delivered", "superseded")]
+    return troubles or ([Setback(name, "")] if journey.message.state == "open" else [])
+
+
+def _delivery_trouble(row: message_queries.DeliveryRow) -> Setback:
+    if row.state in ("due", "forwarded") and not row.attempts:
+        return Setback(row.id, row.target)
+    last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""
+    reason = last_error if row.state == "due" else row.reason  # the row of a retry has only the code
+    return Setback(row.id, row.target, reason or last_error or row.state)

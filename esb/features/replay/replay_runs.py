@@ -1,0 +1,169 @@
+"""Replays that run or have run: their records, and the transaction of one step.
+
+A step and its count are one commit, and an item is sent only in the state in which it was selected. So neither a stop
+of the bus nor a second replay of the same items sends one twice.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.store.dead_letters import OperatorAction, log_action, release_messages
+from esb.admin.store.message_queries import find_delivery
+from esb.admin.store.replay import Output, resend_outputs
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
+"""failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
+has changed. interrupted: the bus stopped. stopped: a person stopped it, or it failed in another store. Of several
+stores the first one counts."""
+
+MAX_RECORDS: Final = 100
+"""Replays that a store remembers."""
+
+_OWNER = "replays"
+_STATE = """SELECT d.state, EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target
+AND r.nr = d.nr AND r.round > d.round) FROM delivery d WHERE d.id = ?"""
+
+
+class Setback(Struct, frozen=True):
+    """An item that failed again, with the reason, or that has no outcome yet."""
+
+    id: str
+    target: str
+    reason: str = ""
+
+
+class ReplayRun(Struct, frozen=True, kw_only=True):
+    """One replay in one store. Of the `selected` items, `replayed` were sent and `succeeded` of them have arrived;
+    `had` were changed by another action, and `skipped` would not have been sent. `bus_started` identifies the process
+    that runs it."""
+
+    name: str
+    kind: str
+    selection: Mapping[str, Any]
+    through: str
+    rate: str
+    actor: str
+    why: str
+    started: float
+    last: float
+    bus_started: float
+    selected: int
+    phase: Phase = "running"
+    note: str = ""
+    replayed: int = 0
+    succeeded: int = 0
+    had: int = 0
+    skipped: int = 0
+    failed: tuple[Setback, ...] = ()
+    open: tuple[Setback, ...] = ()
+
+    @property
+    def action(self) -> OperatorAction:
+        """The entry in the journal for each item."""
+        return OperatorAction(what="replay", actor=self.actor, why=self.why or f"through {self.through}")
+
+
+_decode = msgspec.msgpack.Decoder(ReplayRun).decode
+
+
+def read_run(db: sqlite3.Connection, name: str) -> ReplayRun | None:
+    """One replay; None when this store has no part in it."""
+    found = cursor_table.read(db, _OWNER, name)
+    return None if found is None else _decode(found)
+
+
+def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
+    """All replays, the newest first."""
+    runs = map(_decode, cursor_table.read_all(db, _OWNER).values())
+    return sorted(runs, key=lambda run: -run.started)
+
+
+def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
+    """Records a new replay and forgets the oldest that have ended. False when its name is known: nothing changes."""
+    if read_run(transaction.db, run.name) is not None:
+        return False
+    for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
+        if old.phase != "running" or old.bus_started != run.bus_started:
+            cursor_table.delete(transaction.db, _OWNER, old.name)
+    _save(transaction, run)
+    why = f"{run.selected} {run.kind} at {run.rate}: {run.action.why}"
+    log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
+    return True
+
+
+def send_step(
+    transaction: Transaction,
+    name: str,
+    deliveries: Mapping[str, Sequence[Output]],
+    messages: Sequence[str],
+    skipped: int,
+) -> list[str] | None:
+    """Sends deliveries, releases messages, and counts them. Returns the ids to wait for; None when the replay is over,
+    and nothing is sent."""
+    run = read_run(transaction.db, name)
+    if run is None or run.phase != "running":
+        return None
+    wanted = {item: outputs for item, outputs in deliveries.items() if is_unchanged(transaction.db, item, run.kind)}
+    sent = list(resend_outputs(transaction, wanted, run.action).values())
+    for uid in messages:
+        rows = [row for (row,) in transaction.db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchall()]
+        sent += [uid] * release_messages(transaction, rows, run.action).count
+    had = len(deliveries) + len(messages) - len(sent)
+    _save(
+        transaction, replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped)
+    )
+    return sent
+
+
+def is_unchanged(db: sqlite3.Connection, name: str, kind: str) -> bool:
+    """Whether a delivery is still in the selected state. A delivered one must not have been sent again since."""
+    found = db.execute(_STATE, (find_delivery(db, name),)).fetchone()
+    return found is not None and found[0] == kind and not (kind == "delivered" and found[1])
+
+
+def count_outcomes(
+    transaction: Transaction, name: str, succeeded: int, failed: Sequence[Setback], late: Sequence[Setback]
+) -> None:
+    """Counts the outcomes of a step. A failure or a missing outcome ends the replay."""
+    if (run := read_run(transaction.db, name)) is not None:
+        phase: Phase = "failed" if failed else "slow" if late and run.phase == "running" else run.phase
+        outcomes = replace(run, succeeded=run.succeeded + succeeded, failed=tuple(failed), open=tuple(late))
+        _save(transaction, replace(outcomes, phase=phase))
+
+
+def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> bool:
+    """Ends a replay. False when it has ended before."""
+    run = read_run(transaction.db, name)
+    if run is None or run.phase != "running":
+        return False
+    _save(transaction, replace(run, phase=phase, note=note))
+    return True
+
+
+def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
+    """Ends a replay for a person. False when it has ended before."""
+    if not end_run(transaction, name, "stopped", f"stopped by {act.actor}" if act.actor else ""):
+        return False
+    log_action(transaction, act, f"replay {name}")
+    return True
+
+
+def replace_reasons(transaction: Transaction, uids: Collection[str], reason: str) -> None:
+    """Gives the failed items of these messages another reason, in all replays."""
+    for run in read_runs(transaction.db):
+        failed = tuple(replace(item, reason=reason) if item.id[:36] in uids else item for item in run.failed)
+        if failed != run.failed:
+            _save(transaction, replace(run, failed=failed))
+
+
+def _save(transaction: Transaction, run: ReplayRun) -> None:
+    cursor_table.save(transaction.db, _OWNER, run.name, msgspec.msgpack.encode(replace(run, last=transaction.now)))

@@ -1,0 +1,134 @@
+"""Selects the items of a replay and interprets their trials. Commands import this module, so it loads no engine."""
+
+from __future__ import annotations
+
+import shlex
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypedDict
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
+from esb.admin.serializers import format_time
+from esb.admin.store import dead_letter_queries
+from esb.admin.store.replay import read_delivered, read_unsent
+from esb.config.model import Config
+from esb.engine.store.outbox import unsaved_counts
+
+if TYPE_CHECKING:
+    from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+
+DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
+SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
+"""The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
+VERDICT_WORDS: Final = {
+    "changes": "have new content", "same": "have the same content as before", "passes": "pass their route now",
+    "fails": "would fail in planning: not changed",
+    "elsewhere": "have other targets now: sent there, but not where they were already delivered",
+    "untried": "cannot be planned again: not changed",
+}  # fmt: skip
+"""The verdicts of a trial, in words."""
+SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table")
+"""The fields of a request that are options of a command too."""
+
+
+class Selected(Struct, frozen=True):
+    """The row of a delivery, or of a message that ended in planning. Held items have their time."""
+
+    row: int
+    is_message: bool = False
+    accepted_at: float = 0.0
+
+
+class TrialJson(TypedDict):
+    id: str
+    route: str
+    target: str
+    accepted: str
+    failure: str
+    verdict: str
+    details: list[str]
+
+
+def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int) -> list[Selected]:
+    """The items of one store that a request selects, the oldest first. Raises BadRequest."""
+    selection = parse_selection(request)
+    if request["kind"] == "waiting":
+        return [Selected(row) for row in read_unsent(db, request["target"], limit)]
+    if request["kind"] == "delivered":
+        first_time, config_hash = bool(request.get("first_time")), request.get("table")
+        return [
+            Selected(row)
+            for row in read_delivered(db, selection, limit, first_time=first_time, config_hash=config_hash)
+        ]
+    letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
+    unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
+    return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
+
+
+def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
+    """The deliveries that a request would select if they had been kept, by whole hours. Raises BadRequest."""
+    selection = parse_selection(request)
+    if request["kind"] != "delivered" or selection.ids:
+        return 0
+    routes = [selection.route] if selection.routes is None else selection.routes
+    return sum(
+        unsaved_counts.read_count(db, name, selection.target, selection.since, selection.until) for name in routes
+    )
+
+
+def check_through(through: str) -> str:
+    """Returns the word. Raises BadRequest."""
+    if through not in ("now", "sent") and not through.startswith("plan:"):
+        raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
+    return through
+
+
+def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
+    """Marks a trial as untried when it needs a configuration that does not run yet."""
+    missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
+    if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
+        missing = "this configuration"  # a message is released to the running one
+    if missing is None:
+        return trial
+    details = (*trial.details, f"{missing} is not running yet: esb apply")
+    return replace(trial, verdict="untried", details=details, outputs=())
+
+
+def is_sent(trial: DeliveryTrial, kind: str) -> bool:
+    """Whether a replay of this kind sends the item."""
+    verdicts = SENT_VERDICTS.get(kind, ("changes", "same", "elsewhere"))
+    return trial.verdict == "passes" or (trial.verdict in verdicts and bool(trial.outputs))
+
+
+def targets_of(trials: Sequence[DeliveryTrial]) -> set[str]:
+    """The targets that would get these items."""
+    return {output.target or trial.target for trial in trials for output in trial.outputs}
+
+
+def count_verdicts(trials: Sequence[DeliveryTrial]) -> dict[str, int]:
+    return {verdict: n for verdict in VERDICT_WORDS if (n := sum(item.verdict == verdict for item in trials))}
+
+
+def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
+    """The number of deliveries whose edited body a replay would replace."""
+    if through == "sent":
+        return 0
+    return sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready)
+
+
+def trial_json(item: DeliveryTrial) -> TrialJson:
+    return {
+        "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
+        "failure": item.failure, "verdict": item.verdict, "details": list(item.details),
+    }  # fmt: skip
+
+
+def selection_command(request: Mapping[str, Any], verb: str) -> str:
+    """The command that selects the same items."""
+    kind = "messages" if request["kind"] == "delivered" else request["kind"]
+    options = [f"--{name} {shlex.quote(request[name])}" for name in SELECTION_OPTIONS if request.get(name)]
+    ids = [shlex.quote(name) for name in request.get("ids") or ()]
+    return " ".join([f"esb {kind} {verb}", *(ids or options or ["--all"])])

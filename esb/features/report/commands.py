@@ -1,0 +1,162 @@
+"""`esb report`: summarizes the traffic and the failures of a period."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import accumulate
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from esb.cli.client import call_api
+from esb.cli.options import config_option, json_option
+from esb.cli.output import print_response, print_table
+from esb.cli.terminal import print_line
+from esb.config.tools.error_pages import read_error_page
+from esb.features.page.formats import format_count, format_duration, format_percent
+from esb.features.report.endpoints import BUCKET_NAMES, DEFAULT_PERIOD
+from esb.features.report.report_history import compare_periods, list_callers, list_changes, list_incidents
+
+MAX_RANKED: Final = 10
+"""Causes and slow targets in the text; `--json` has all."""
+MAX_CALLERS: Final = 50
+_ROUTE_COLUMNS: Final = ("accepted", "made", "refused", "open", "quarantined", "parked", "dead", "expired", "dropped")
+_TARGET_COLUMNS: Final = ("planned", "delivered", "waiting", "dead", "expired", "dropped")
+
+
+@click.command(epilog="Example: esb report --since 24h; esb report --since 2026-03-01 --json")
+@click.option("--since", default=DEFAULT_PERIOD, help="A duration such as 24h, or a time (default 7d).")
+@config_option
+@json_option
+@click.pass_context
+def report(context: click.Context, since: str, file: Path | None, as_json: bool) -> None:
+    """Report on a period: volume, failures, causes by cost, slowest targets, cases that were never hit,
+    incidents, who calls which version, and the period before."""
+    context.meta["esb.headers"] = True  # a report is read as text, also in a mail from cron
+    response = call_api(file, "GET", "/report", {"since": since})
+    response["causes"].sort(key=lambda item: (-item["seconds"], item["name"]))
+    if "previous" in response:  # a bus of an earlier release may still run
+        response["comparison"] = compare_periods(response)
+    print_response(response, as_json, _print_report)
+
+
+def _print_report(response: Any) -> None:
+    print_line(
+        f"{response['bus']}: messages accepted from {_minute(response['since'])} to {_minute(response['until'])}"
+    )
+    for line in _list_limits(response):
+        print_line(f"! {line}")
+    routes = sorted(response["routes"], key=lambda item: -item["accepted"] - item["made"])
+    rows = [[item["name"], *(item[key] for key in _ROUTE_COLUMNS), _failed_share(item)] for item in routes]
+    _print_section("Volume and failures of routes", rows, ["route", *_ROUTE_COLUMNS, "failed"])
+    targets = sorted(response["targets"], key=lambda item: -item["planned"])
+    rows = [[item["name"], *(item[key] for key in _TARGET_COLUMNS)] for item in targets]
+    _print_section("Deliveries", rows, ["target", *_TARGET_COLUMNS])
+    rows = [
+        [
+            item["place"],
+            format_duration(item["seconds"]),
+            item["affected"],
+            item["attempts"],
+            item["held"],
+            _cause(item),
+        ]
+        for item in response["causes"]
+    ]
+    _print_ranking("Causes, by the time lost", rows, ["at", "time lost", "affected", "attempts", "held", "cause"])
+    _print_ranking(
+        "Slowest targets, from due to delivered", _rank_delays(targets), ["target", "mean", "95 %", "slowest"]
+    )
+    if "comparison" in response:
+        _print_history(response)
+    _print_section("Cases never hit", _list_unused_cases(response), ["route", "case", "among"])
+
+
+def _print_history(response: Any) -> None:
+    title = "Incidents" if response["alerts"] else "Incidents (no [alert] is configured)"
+    _print_ranking(title, list_incidents(response), ["at", "opened", "resolved after", "what"])
+    columns = ["source", "version", "sunset", "caller", "accepted", "refused", "last"]
+    _print_ranking("Callers, those of a version that ends first", list_callers(response), columns, MAX_CALLERS)
+    title = f"Against the period before, from {_minute(response['previous']['since'])}"
+    _print_section(title, list_changes(response["comparison"]), ["figure", "now", "before", "change"])
+
+
+def _minute(moment: str) -> str:
+    return datetime.fromisoformat(moment).isoformat(timespec="minutes")
+
+
+def _list_limits(response: Any) -> Iterator[str]:
+    """The gaps in the store's data for the period."""
+    if response["first"] is None:
+        yield "the store has never had a message"
+    elif datetime.fromisoformat(response["first"]) > datetime.fromisoformat(response["since"]):
+        yield f"the store has no message from before {_minute(response['first'])}"
+    elif "previous" in response and response["first"] > response["previous"]["since"]:
+        yield f"the period before is incomplete: the store has no message from before {_minute(response['first'])}"
+    if response.get("incidents_since"):
+        yield f"incidents that were resolved before {_minute(response['incidents_since'])} are no longer kept"
+    if pruned := sum(item["pruned"] for item in response["routes"]):
+        yield (
+            f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "
+            "the counts include them; causes, times and cases do not"
+        )
+
+
+def _failed_share(route: Mapping[str, int]) -> str:
+    """The parts of a split message count in its place, as in `esb quality`."""
+    came = route["accepted"] + route["made"] - route.get("split", 0) + route["refused"]
+    failed = sum(route[key] for key in ("refused", "quarantined", "parked", "dead", "expired"))
+    return format_percent(failed / came) if came else ""
+
+
+def _cause(item: Mapping[str, str]) -> str:
+    """A cause, with the title of the page of its error code."""
+    code, _, rest = item["cause"].partition(" ")
+    page = read_error_page(code)
+    if page is None:
+        return item["cause"]
+    return page.partition("\n")[0].removeprefix("# ") + (f" ({rest})" if rest else "")
+
+
+def _rank_delays(targets: Sequence[Mapping[str, Any]]) -> list[list[Any]]:
+    means = [(item["seconds"] / sum(item["delays"].values()), item) for item in targets if item["delays"]]
+    return [
+        [item["name"], format_duration(mean), _format_bound(item["delays"], 0.95), _format_bound(item["delays"], 1)]
+        for mean, item in sorted(means, key=lambda pair: -pair[0])
+    ]
+
+
+def _format_bound(delays: Mapping[str, int], share: float) -> str:
+    """The time within which this share of the deliveries arrived."""
+    totals = list(accumulate(delays.get(name, 0) for name in BUCKET_NAMES))
+    bound = next(name for name, total in zip(BUCKET_NAMES, totals, strict=True) if total >= share * totals[-1])
+    if bound == BUCKET_NAMES[-1]:
+        return f"over {format_duration(float(BUCKET_NAMES[-2]))}"
+    return f"within {format_duration(float(bound))}"
+
+
+def _list_unused_cases(response: Any) -> list[list[Any]]:
+    routes = {item["name"]: item for item in response["routes"]}
+    return [
+        [item["route"], item["case"], _basis(routes[item["route"]])] for item in response["cases"] if not item["hits"]
+    ]
+
+
+def _basis(route: Mapping[str, int]) -> str:
+    seen = format_count(route["accepted"] + route["made"] - route["pruned"], "message")
+    return f"{seen}; unknown for {route['pruned']:,} deleted" if route["pruned"] else seen
+
+
+def _print_ranking(title: str, rows: list[list[Any]], headers: list[str], shown: int = MAX_RANKED) -> None:
+    _print_section(title, rows[:shown], headers)
+    if len(rows) > shown:
+        print_line(f"and {len(rows) - shown} more in --json")
+
+
+def _print_section(title: str, rows: list[list[Any]], headers: list[str]) -> None:
+    print_line()
+    print_line(title if rows else f"{title}: none")
+    if rows:
+        print_table(rows, headers)

@@ -1,0 +1,248 @@
+"""The endpoint for the report of a period. Each number is a sum, so that the responses of workers and nodes add up."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, parse_time
+from esb.admin.request_types import ReportRequest
+from esb.admin.serializers import format_time
+from esb.config.contracts.versions import version_sunsets
+from esb.engine.ingress.source_runner import sources_of
+from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
+from esb.errors import StoreError
+from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
+from esb.features.caller_limits.caller_days import Calls, read_calls
+from esb.features.cluster.nodes.key_routing import is_owner_target
+from esb.features.report.period_figures import (
+    DELAY_BOUNDS_S,
+    Cause,
+    PeriodFigures,
+    period_start,
+    read_counts,
+    read_period,
+)
+from esb.plugin.option_types import Duration
+
+DEFAULT_PERIOD: Final = "7d"
+BUCKET_NAMES: Final = (*map(str, DELAY_BOUNDS_S), "inf")
+"""The keys of `delays`: the upper bound in seconds of the deliveries that each one counts."""
+
+
+class RouteReport(TypedDict):
+    name: str
+    made: int
+    split: int
+    open: int
+    parked: int
+    accepted: int
+    refused: int
+    quarantined: int
+    dead: int
+    expired: int
+    dropped: int
+    pruned: int
+
+
+class TargetReport(TypedDict):
+    name: str
+    waiting: int
+    planned: int
+    delivered: int
+    dead: int
+    expired: int
+    dropped: int
+    pruned: int
+    delays: dict[str, int]
+    seconds: float
+
+
+class CauseJson(TypedDict):
+    name: str
+    place: str
+    cause: str
+    affected: int
+    attempts: int
+    held: int
+    seconds: float
+
+
+class CaseHits(TypedDict):
+    name: str
+    route: str
+    case: str
+    hits: int
+
+
+class PreviousPeriod(TypedDict):
+    since: str
+    until: str
+    routes: list[RouteReport]
+    targets: list[TargetReport]
+
+
+class ReportedIncident(TypedDict):
+    """It has no numbers: each worker and node has a copy, and they would be added up."""
+
+    name: str
+    subject: str
+    summary: str
+    opened: str
+    resolved: str | None
+
+
+class CallerJson(TypedDict):
+    name: str
+    source: str
+    address: str
+    version: str
+    sunset: str | None
+    caller: str
+    accepted: int
+    refused: int
+    last: str
+
+
+class Report(TypedDict):
+    bus: str
+    since: str
+    until: str
+    first: str | None
+    routes: list[RouteReport]
+    targets: list[TargetReport]
+    causes: list[CauseJson]
+    cases: list[CaseHits]
+    previous: PreviousPeriod
+    incidents: list[ReportedIncident]
+    """The incidents that were open at some time of either period."""
+    incidents_since: str | None
+    """Set when older incidents may have been deleted."""
+    alerts: list[str]
+    callers: list[CallerJson]
+
+
+async def report_period(control: ControlBus, request: ReportRequest) -> Report:
+    """Volume, failures, causes, delays and cases of the messages that were accepted since a time, with the
+    incidents, the callers, and the counts of the period before."""
+    now, config = control.current_time, control.config
+    since = period_start(_parse_since(request.get("since") or DEFAULT_PERIOD, now), now)
+    found: PeriodFigures = await control.query(read_period, since, now)
+    targets = [name for name in {**config.targets, **found.targets} if not is_owner_target(name)]
+    before = period_start(max(0, since - max(1, round((now - since) / 3600)) * 3600), now)
+    incidents = await read_incidents(control.query)
+    ends = [item.resolved for item in incidents if item.resolved is not None]
+    return {
+        "bus": config.bus.name,
+        "since": format_time(since),
+        "until": format_time(now),
+        "first": None if found.first is None else format_time(found.first),
+        "routes": [_route_json(name, found.routes.get(name, Counter())) for name in {**config.routes, **found.routes}],
+        "targets": [_target_json(name, found) for name in targets],
+        "causes": [_cause_json(item) for item in found.causes],
+        "cases": [
+            {"name": f"{name} {case.name}", "route": name, "case": case.name, "hits": found.cases[name, case.name]}
+            for name, route in config.routes.items()
+            for case in route.cases
+        ],
+        "previous": await _report_previous(control, before, since),
+        "incidents": [_incident_json(item) for item in incidents if (item.resolved or now) >= before],
+        "incidents_since": format_time(min(ends)) if len(ends) >= MAX_RESOLVED and min(ends) > before else None,
+        "alerts": sorted(config.alerts),
+        "callers": await _report_callers(control, since),
+    }
+
+
+async def _report_previous(control: ControlBus, since: int, until: int) -> PreviousPeriod:
+    routes, targets = await control.query(read_counts, since, until)
+    found = PeriodFigures(first=None, routes=routes, targets=targets, causes=(), delays={}, cases=Counter())
+    return {
+        "since": format_time(since),
+        "until": format_time(until),
+        "routes": [_route_json(name, entries) for name, entries in routes.items()],
+        "targets": [_target_json(name, found) for name in targets if not is_owner_target(name)],
+    }
+
+
+def _incident_json(item: AlertIncident) -> ReportedIncident:
+    return {
+        "name": item.id, "subject": item.subject, "summary": item.worst.title, "opened": format_time(item.opened),
+        "resolved": None if item.resolved is None else format_time(item.resolved),
+    }  # fmt: skip
+
+
+async def _report_callers(control: ControlBus, since: int) -> list[CallerJson]:
+    if control.bus is not None:
+        with suppress(StoreError):  # a report is wanted on a full disk too
+            await control.bus.inbound.gates.counts.save()
+    sources = {name: spec for name, _, spec in sources_of(control.config)}
+    calls: Mapping[tuple[str, str, str], Calls] = await control.query(read_calls, since)
+    sunsets = version_sunsets(control.config.folder / "contracts") if calls else {}
+    rows: list[CallerJson] = []
+    for (source, version, caller), item in calls.items():
+        spec = sources.get(source)
+        days = [day for day in (spec and spec.sunset, sunsets.get(version)) if day]
+        rows.append({
+            "name": f"{source} {version} {caller}", "source": source, "version": version, "caller": caller,
+            "address": str(spec.main_value) if spec and spec.option("listener") else "",
+            "sunset": str(min(days)) if days else None,
+            "accepted": item.accepted, "refused": item.refused, "last": format_time(item.last),
+        })  # fmt: skip
+    return rows
+
+
+def _parse_since(text: str, now: float) -> float:
+    """A time, or a duration before now. Raises BadRequest."""
+    with suppress(ValueError):
+        return max(0.0, now - Duration.parse(text))
+    try:
+        since = parse_time(text) or 0.0
+    except BadRequest as error:
+        raise BadRequest(f"{error}; or a duration such as 24h or 7d") from None
+    if since > now:
+        raise BadRequest("since is in the future")
+    return max(0.0, since)
+
+
+def _cause_json(item: Cause) -> CauseJson:
+    return {
+        "name": f"{item.place} {item.cause}", "place": item.place, "cause": item.cause, "affected": item.affected,
+        "attempts": item.attempts, "held": item.held, "seconds": item.seconds,
+    }  # fmt: skip
+
+
+def _route_json(name: str, entries: Counter[str]) -> RouteReport:
+    came = sum(entries[entry] for entry in ORIGIN_ENTRIES.values())
+    return {
+        "name": name,
+        "made": came - entries["accepted"],
+        "split": entries["split"],
+        "open": came - sum(entries[state] for state in CLOSED_STATES),
+        "parked": entries["unmatched"],
+        "accepted": entries["accepted"],
+        "refused": entries["refused"],
+        "quarantined": entries["quarantined"],
+        "dead": entries["dead"],
+        "expired": entries["expired"],
+        "dropped": entries["dropped"],
+        "pruned": entries["pruned"],
+    }
+
+
+def _target_json(name: str, found: PeriodFigures) -> TargetReport:
+    entries, delays = found.targets.get(name, Counter()), found.delays.get(name, {})
+    return {
+        "name": name,
+        "waiting": sum(entries[entry] for entry in PLANNED_ENTRIES) - sum(entries[state] for state in ENDED_STATES),
+        "planned": entries["planned"],
+        "delivered": entries["delivered"],
+        "dead": entries["dead"],
+        "expired": entries["expired"],
+        "dropped": entries["dropped"],
+        "pruned": entries["pruned"],
+        "delays": {BUCKET_NAMES[number]: count for number, (count, _) in delays.items()},
+        "seconds": sum(seconds for _, seconds in delays.values()),
+    }

@@ -1,0 +1,1 @@
+"""Compares the responses of an old and a new target."""

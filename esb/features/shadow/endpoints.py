@@ -1,0 +1,98 @@
+"""Endpoints for shadow comparison: where the responses of a new target differ from the old target's (`compare = true`
+at an `any_of`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from itertools import groupby
+from typing import TypedDict
+
+from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import check_name, parse_action
+from esb.admin.request_types import ComparedRequest, TargetAction
+from esb.admin.serializers import Forgotten, format_time
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.shadow import shadow_answers
+from esb.features.shadow.shadow_answers import EQUAL, NOT_COMPARED, Difference
+from esb.features.shadow.shadow_comparison import compared_targets
+
+
+class ComparisonCounts(TypedDict):
+    name: str
+    alike: int
+    differ: int
+    missed: int
+
+
+class DifferenceJson(TypedDict):
+    name: str
+    n: int
+    first: str
+    last: str
+    example: str
+    message: str
+
+
+class Comparison(ComparisonCounts):
+    first: str | None
+    differences: list[DifferenceJson]
+
+
+class Comparisons(TypedDict):
+    targets: list[Comparison]
+    next: str | None
+
+
+async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Comparisons:
+    """Each compared target with the number of equal responses and the differences in the others."""
+    names = compared_targets(control.config)
+    selected = [check_name("target", request["target"], names)] if request.get("target") else names
+    differences = {
+        name: list(items)
+        for name, items in groupby(await control.query(shadow_answers.read_differences), lambda item: item.target)
+    }
+    redactor = masking_redactor(control.config, request)
+    targets = [_target_json(name, differences.get(name, ()), redactor) for name in selected]
+    differing = next((item["name"] for item in targets if item["differ"]), None)
+    return {
+        "targets": targets,
+        "next": None if differing is None else f"esb messages show {_example_message(differences[differing])}",
+    }
+
+
+def _target_json(name: str, differences: Iterable[Difference], redactor: Redactor) -> Comparison:
+    others = [item for item in differences if item.what not in (EQUAL, NOT_COMPARED)]
+    counts = {item.what: item.n for item in differences}
+    return {
+        "name": name,
+        "alike": counts.get(EQUAL, 0),
+        "differ": sum(item.n for item in others),
+        "missed": counts.get(NOT_COMPARED, 0),
+        "first": format_time(min(item.first for item in differences)) if counts else None,
+        "differences": [
+            {
+                "name": item.what, "n": item.n, "first": format_time(item.first), "last": format_time(item.last),
+                "example": redactor.redact_example(item.example), "message": item.message,
+            }
+            for item in others
+        ],
+    }  # fmt: skip
+
+
+def _example_message(found: Iterable[Difference]) -> str:
+    return next(item.message for item in found if item.what not in (EQUAL, NOT_COMPARED))
+
+
+async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgotten:
+    """Removes the counted differences of a target, after it was corrected."""
+    target = check_name("target", request["target"], compared_targets(control.config))
+    await control.access.commit(partial(_reset, target=target, action=parse_action(request, "reset comparison")))
+    return {"forgotten": target, "next": f"esb compare {target}"}
+
+
+def _reset(transaction: Transaction, target: str, action: OperatorAction) -> None:
+    shadow_answers.reset_target(transaction, target)
+    log_action(transaction, action, f"target {target}")

@@ -1,0 +1,1 @@
+"""Lookups whose rows come from a database."""

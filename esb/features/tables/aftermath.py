@@ -1,0 +1,164 @@
+"""The work in one store after a change of a table: messages that lacked a row, waiting deliveries, dead letters."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import defaultdict
+from functools import partial
+
+from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
+from esb.admin.changes.waiting_update import compare_all, update_all
+from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.held.dead_letter_commands import release_held
+from esb.admin.messages.message_names import name_messages
+from esb.admin.messages.waiting_reasons import halt_json
+from esb.admin.request_parsing import parse_action
+from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.message_queries import HeldQueue
+from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.errors import ConfigError, EsbError, counted
+from esb.features.replay.endpoints import list_replays, start_replay
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.editing import read_contents
+from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes
+from esb.features.tables.requests import ChangeAction, ChangeRequest
+from esb.features.tables.responses import Affected, Finished
+from esb.features.tables.rights import actor_of, open_table, require_responsible
+from esb.features.tables.table import Table
+from esb.features.tables.table_changes import TableConflict
+from esb.features.tables.table_history import TableChange
+from esb.features.tables.trial import open_version, running_replanner
+
+
+def _dependent_routes(table: Table) -> set[str]:
+    """The routes whose deliveries may depend on the table."""
+    config, routes = table.config, set() if table.kind == "holidays" else set(table.routes)
+    while more := {name for route in routes for name in config.routes[route].next_routes} - routes:
+        routes |= more
+    return routes
+
+
+def targets_of(table: Table, before: bytes = b"") -> list[str]:
+    """The targets whose deliveries may depend on the table, or on its earlier content. Blocks."""
+    config, routes = table.config, _dependent_routes(table)
+    names = {to.target or "" for route in routes for to in config.routes[route].recipients}
+    if before and table.kind == "routing" and (at := (file := table.read(before)).column_index("to")) is not None:
+        names |= {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
+    return sorted(names & config.targets.keys())
+
+
+async def _changed_targets(control: ControlBus, table: Table, change: str) -> list[str]:
+    return await asyncio.to_thread(targets_of, table, (await read_contents(control, table, change))[0])
+
+
+def _sum_up(reports: list[UpdateReport]) -> Finished:
+    return {
+        "count": sum(report["counts"].get(name, 0) for report in reports for name in (*REPLACED, *PARKED)),
+        "notes": [line.strip() for report in reports for line in describe_report(report)],
+    }
+
+
+async def finish_change(control: ControlBus, change: TableChange, before: Replanner) -> tuple[list[str], list[str]]:
+    """Updates or counts the waiting deliveries, and releases the messages that lacked a row. Returns notes and
+    warnings."""
+    actor, why = ", ".join(change.authors), f"{change.name}: {change.reason}"
+    try:
+        table = (await read_catalog(control))[change.name]
+        targets, notes, warnings = await _changed_targets(control, table, change.id), [], []
+        if change.update:
+            reports = await update_all(
+                control, targets, OperatorAction(what="replan", actor=actor, why=why), _dependent_routes(table)
+            )
+        else:
+            reports = await compare_all(control, targets, _dependent_routes(table))
+        for report in reports:
+            if change.update and report["counts"].keys() <= REPLACED.keys():
+                notes += describe_report(report)[:1]
+            else:
+                warnings += _sum_up([report])["notes"]
+        examine = partial(has_its_row_now, table, before, running_replanner(control.require_bus()))
+        found, count = defaultdict[HeldQueue, list[str]](list), 0
+        async for kind, letter, _ in examine_held(control, of_routes(table.routes), examine, only_messages=True):
+            found[kind].append(letter.id)
+        for kind, ids in found.items():
+            count += (await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why}))[
+                "released"
+            ]
+    except EsbError as error:
+        return [], [f"the table is applied, but waiting and held messages may not have its rows: {error}"]
+    released = counted(count, "message that lacked a row was", "messages that lacked a row were")
+    return [*notes, *([f"{released} released"] if count else [])], warnings
+
+
+async def _find_altered(control: ControlBus, table: Table, change: str) -> list[tuple[HeldQueue, DeadLetter]]:
+    bus, selections = control.require_bus(), of_routes(table.routes)
+    content, _ = await read_contents(control, table, change)
+    if not [item async for item in examine_held(control, selections, bool, 1)]:
+        return []
+    try:
+        async with open_version(bus, table, content) as (before, _):
+            examine = partial(is_altered, before, running_replanner(bus))
+            return [(kind, letter) async for kind, letter, _ in examine_held(control, selections, examine)]
+    except ConfigError:
+        raise TableConflict("the rows before this change no longer fit the configuration; ask an operator") from None
+
+
+def _replay_prefix(change: str) -> str:
+    return f"table-{change}-"
+
+
+async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected:
+    """The waiting deliveries and the held items that would be made differently now."""
+    table = await open_table(control, request, request["table"])
+    targets = await _changed_targets(control, table, request["change"])
+    waiting = _sum_up(await compare_all(control, targets, _dependent_routes(table)))
+    prefix = _replay_prefix(request["change"])
+    runs = [run for run in (await list_replays(control, {}))["replays"] if run["name"].startswith(prefix)]
+    last_phases = {run["kind"]: run["phase"] for run in reversed(runs)}.values()
+    ids = [letter.id for _, letter in await _find_altered(control, table, request["change"])]
+    names = await name_messages(control, ids[:20])
+    return {
+        "outdated": waiting["count"], "held": len(ids), "notes": waiting["notes"],
+        "examples": [{"id": id, "name": names.get(id, "")} for id in ids[:20]],
+        "replayed": sum(run["succeeded"] for run in runs),
+        "replays_running": sum(phase == "running" for phase in last_phases),
+        "replays_stopped": sum(phase not in ("running", "done") for phase in last_phases),
+    }  # fmt: skip
+
+
+async def _open_for_action(control: ControlBus, request: ChangeAction) -> Table:
+    table = await open_table(control, request, request["table"])
+    if request.get("user_role") != "operator":
+        require_responsible(request, table)
+    return table
+
+
+async def update_affected(control: ControlBus, request: ChangeAction) -> Finished:
+    """Updates the waiting deliveries of the table's routes."""
+    table = await _open_for_action(control, request)
+    targets = await _changed_targets(control, table, request["change"])
+    return _sum_up(await update_all(control, targets, parse_action(request, "replan"), _dependent_routes(table)))
+
+
+async def replay_affected(control: ControlBus, request: ChangeAction) -> Finished:
+    """Starts the replay of the held items that a change alters."""
+    table = await _open_for_action(control, request)
+    halts, notes, count = await control.backlog.read_halts(), set[str](), 0
+    found = defaultdict[HeldQueue, list[str]](list)
+    for kind, letter in await _find_altered(control, table, request["change"]):
+        if table.kind != "routing" and (halt := halt_json(letter.target, halts.get(letter.target))):
+            notes.add(f"nothing is replayed to {letter.target} until it works again: {halt['why']}")
+        else:
+            found[kind].append(letter.id)
+    for kind, ids in found.items():
+        name = _replay_prefix(request["change"]) + secrets.token_hex(4)
+        reason = request.get("reason") or f"{table.name} was changed"
+        started = await start_replay(
+            control, {"name": name, "kind": kind, "ids": ids, "actor": actor_of(request), "reason": reason}
+        )
+        count += started["selected"]
+        notes.add(f"replay {name} sends {counted(started['selected'], 'item')} again, and stops if one fails")
+    return {"count": count, "notes": sorted(notes)}

@@ -1,0 +1,166 @@
+"""Endpoints that take a draft to its end: apply, approve, reject and discard."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
+from esb.admin.request_types import OnBehalf
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.stored_tables import version_of
+from esb.errors import Busy
+from esb.features.drafts import queries as drafts
+from esb.features.tables import rights, table_history
+from esb.features.tables.aftermath import finish_change
+from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.conflicts import describe_overtaken, find_blocking
+from esb.features.tables.differences import compare_rows
+from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows, save_draft
+from esb.features.tables.exchange import MAX_OFFER_BYTES, exchange, make_offers
+from esb.features.tables.requests import DraftAction, SubmitRequest
+from esb.features.tables.responses import Outcome
+from esb.features.tables.table import Table
+from esb.features.tables.table_changes import TableConflict, apply_change, report_trouble
+from esb.features.tables.table_history import TableChange, pack_contents
+from esb.features.tables.trial import open_version, running_replanner
+
+MAX_RECORDED_ROWS: Final = 50
+"""The changed rows that the history shows of one change."""
+
+
+def _action(request: DraftAction, what: str) -> OperatorAction:
+    return OperatorAction(what=f"{what} draft", actor=rights.actor_of(request), why=request.get("reason", ""))
+
+
+def _outcome(caller: OnBehalf, table: Table, draft: Draft) -> Outcome:
+    shown = draft_json(caller, table, draft)
+    return {"state": draft.state, "table": table.name, "draft": shown, "change": "", "notes": [], "warnings": []}
+
+
+async def _save_state(control: ControlBus, request: DraftAction, table: Table, draft: Draft, what: str) -> Outcome:
+    async with control.require_bus().table_lock:
+        return _outcome(request, table, await save_draft(control, draft, action=_action(request, what)))
+
+
+def _write_checked(table: Table, draft: Draft, content: DraftRows) -> bytes:
+    """The new file of a draft that can be applied. Raises TableConflict, BadRequest and DecodeError."""
+    for conflict in find_blocking(table, draft, content):
+        raise TableConflict(f"{conflict['text']}; the review shows both changes")
+    for error in check_cells(table, content.rows):
+        raise BadRequest(f"row {error['number']}, {error['column']}: {error['text']}")
+    if not any(draft.counts.values()) and not draft.replaces_file:
+        raise BadRequest("the draft changes nothing")
+    return table.write(content.rows)
+
+
+async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
+    """Applies a draft, unless it must wait for an approver or for its time."""
+    table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
+    rights.require_editor(request, table)
+    at, reason = parse_time(request.get("at")), request.get("reason", "").strip()
+    if not reason:
+        raise BadRequest("a change of a table needs a reason")
+    if at is not None and at <= control.current_time:
+        raise BadRequest("that time is over; leave it out to apply the change now")
+    draft = draft.reopened().with_author(rights.actor_of(request))
+    draft = replace(draft, reason=reason, at=at, update=bool(request.get("update")), submitter=request.get("user", ""))
+    if at is None and not table.approvers:
+        return await apply_draft(control, draft)
+    if table.approvers and set(table.approvers) <= set(draft.authors):
+        raise BadRequest(f"every approver of {table.name} has edited this draft, but a second person must approve it")
+    data = await asyncio.to_thread(_write_checked, table, draft, await read_rows(control, table, draft))
+    async with open_version(control.require_bus(), table, data):
+        draft = replace(draft, state="submitted" if table.approvers else "scheduled")
+    return await _save_state(control, request, table, draft, "submit")
+
+
+async def approve_draft(control: ControlBus, request: DraftAction) -> Outcome:
+    """Approves the revision that the approver has seen, and applies it unless its time is still to come."""
+    table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
+    if not rights.may_approve(request, table, draft.authors):
+        raise Forbidden(f"this needs an approver of {table.name} who has signed in and has not edited the draft")
+    if draft.state != "submitted":
+        raise TableConflict(f"the draft does not wait for an approval: it is {draft.state}")
+    draft = replace(draft, approver=rights.actor_of(request), state="scheduled")
+    if draft.at is None or draft.at <= control.current_time:
+        return await apply_draft(control, draft)
+    return await _save_state(control, request, table, draft, "approve")
+
+
+async def reject_draft(control: ControlBus, request: DraftAction) -> Outcome:
+    """Opens a submitted or scheduled draft again."""
+    table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
+    rights.require_responsible(request, table)
+    actor = rights.actor_of(request)
+    note = f"{'withdrawn' if actor in draft.authors else 'rejected'} by {actor}: {request.get('reason', '')}"
+    return await _save_state(control, request, table, draft.reopened(note.removesuffix(": ")), "reject")
+
+
+async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
+    """Deletes a draft."""
+    async with control.require_bus().table_lock:
+        table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
+        (rights.require_responsible if table.read_only else rights.require_editor)(request, table)
+        await control.access.commit(lambda transaction: drafts.delete_draft(transaction, draft.id, draft.revision))
+    await control.record_action(_action(request, "discard"), f"table {table.name}")
+    return {**_outcome(request, table, draft), "state": "discarded", "draft": None}
+
+
+def _check_rights(table: Table, draft: Draft) -> None:
+    """The rights may have changed since the draft was submitted. Raises Forbidden."""
+    user = table.config.users.get(draft.submitter)
+    rights.require_editor({"user": draft.submitter, "user_role": user.role if user else ""}, table)
+    if table.approvers and draft.approver not in table.approvers:
+        raise Forbidden(f"a change of {table.name} needs the approval of {' or '.join(table.approvers)}")
+
+
+def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> tuple[TableChange, bytes]:
+    data = _write_checked(table, draft, content)
+    rows = compare_rows(table, content.base, content.rows)[:MAX_RECORDED_ROWS]
+    change = TableChange(
+        id=draft.id, name=table.name, at=at, before=table.version, after=version_of(data), disk=draft.disk,
+        authors=draft.authors, approver=draft.approver, reason=draft.reason, undoes=draft.undoes, update=draft.update,
+        summary=msgspec.json.encode((draft.counts, table.columns, rows)),
+    )  # fmt: skip
+    return change, pack_contents(table.content, data)
+
+
+async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
+    """Applies a draft here, and then on the other members. Raises Busy while they cannot be asked."""
+    bus = control.require_bus()
+    if (await exchange(control)).is_cut_off:
+        raise Busy("the broker is away, so the other nodes cannot get the change; try again later")
+    async with bus.table_lock:
+        table, _ = await open_draft(control, {}, draft.id, draft.revision)
+        _check_rights(table, draft)
+        last = max((item.at for item in await control.query(table_history.read_changes, table.name, 1)), default=0.0)
+        content, before = await read_rows(control, table, draft), running_replanner(bus)
+        change, contents = await asyncio.to_thread(
+            _build_change, table, draft, content, max(bus.clock.now(), last + 0.001)
+        )
+        if bus.cluster.node.is_clustered and len(contents) > MAX_OFFER_BYTES:
+            raise BadRequest(f"{table.name} is too large to be sent to other nodes; change its file on each of them")
+        await apply_change(bus, change, contents)
+    report_trouble(bus, table.name, "")
+    offers = await make_offers(control, {table.name: last})
+    (notes, warnings), others = await asyncio.gather(finish_change(control, change, before), exchange(control, offers))
+    for name, response in others.found.items():
+        notes += [f"{name}: {text}" for text in response["notes"]]
+        warnings += [f"{name}: {text}" for text in response["warnings"]]
+    warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.absent]
+    warnings += await describe_overtaken(control, table.name)
+    if (await control.query(table_history.read_newest))[table.name].replaces:
+        notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")
+    return {
+        "state": "applied",
+        "table": table.name,
+        "draft": None,
+        "change": change.id,
+        "notes": notes,
+        "warnings": warnings,
+    }

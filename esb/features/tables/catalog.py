@@ -1,0 +1,64 @@
+"""Finds the tables of the running configuration, and the routes that use them."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from esb.admin.control_bus import ControlBus
+from esb.config.locations import decode_companion_files
+from esb.config.model import Config, Place, RouteSpec
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.table_uses import TableUse, find_table_uses
+from esb.config.sections.unavailable import required_places, steps_before_delivery
+from esb.engine.bus import Bus
+from esb.features.tables.table import Table
+from esb.features.tables.table_changes import read_definition
+
+_LOOKUP_CALL: Final = re.compile(r"""lookup\((?:\s|\\[nt]?)*(?:["']([\w-]+))?""")
+_CATALOGS: Final[WeakKeyDictionary[Bus, tuple[Config, dict[str, Table]]]] = WeakKeyDictionary()
+
+
+async def read_catalog(control: ControlBus) -> dict[str, Table]:
+    """The tables by name. They are read once for each configuration."""
+    bus = control.require_bus()
+    while bus not in _CATALOGS or _CATALOGS[bus][0] is not bus.config:
+        config = bus.config
+        _CATALOGS[bus] = config, await asyncio.to_thread(_read_tables, config, await read_definition(bus, config))
+    return _CATALOGS[bus][1]
+
+
+def _read_tables(config: Config, definition: bytes) -> dict[str, Table]:
+    files = decode_companion_files(definition)
+    uses: dict[str, list[TableUse]] = defaultdict(list)
+    for use in find_table_uses(config):
+        uses[use.name].append(use)
+    sections = {name: _used_sections(config, route, files) for name, route in config.routes.items()}
+    tables = {}
+    for name, own in sorted(uses.items()):
+        routes = [route for route, used in sections.items() if any(use.place[:2] in used for use in own)]
+        tables[name] = Table(config, own, files.get(f"{LOOKUPS_FOLDER}/{name}", b""), routes)
+    return tables
+
+
+def _used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes]) -> set[Place]:
+    """The sections that a route needs. A lookup whose name is computed may be any lookup."""
+    places = set(required_places(route, config.targets, config.maps))
+    decisions = {step.effect.decision for step in steps_before_delivery(route, config.targets)}
+    places |= {("decision", name) for name in decisions if name}
+    text = str([config.raw_values.get(str(place[0]), {}).get(place[1]) for place in places])
+    templates = [name for name in files if name.startswith("maps/") and name.removeprefix("maps/") in text]
+    names = set(_LOOKUP_CALL.findall(text + "".join(files[name].decode("utf-8", "replace") for name in templates)))
+    return places | {("lookup", name) for name in (config.lookups if "" in names else names)}
+
+
+def with_feeding_routes(config: Config, routes: Collection[str]) -> set[str]:
+    """These routes, and the routes whose messages may enter them."""
+    found, following = set(routes), {name: set(route.next_routes) for name, route in config.routes.items()}
+    while more := {name for name, after in following.items() if after & found} - found:
+        found |= more
+    return found

@@ -1,0 +1,143 @@
+"""Describes the columns of a table, and checks its cells in an editor's words. The review also runs the loader."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from esb.config.model import Config
+from esb.config.policies.opening_hours import parse_closed_days, split_closed_days
+from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.config.sections.table_uses import TableUse
+from esb.config.tables.condition_parser import parse_condition
+from esb.config.tables.csv_cells import Mark, cell_number, cell_value
+from esb.config.toml.diagnostics import suggest_word
+from esb.features.tables.responses import CellProblem, ColumnJson
+from esb.features.tables.table import Row, Table, is_blank, key_columns
+from esb.message.topic_names import TOPIC_PREFIX
+
+MAX_ERRORS: Final = 1000
+Fault = tuple[str, str]
+"""A column and a text."""
+_ABOUT: Final[Mapping[str, Mapping[str, str]]] = {
+    "routing": {
+        "key": "the value in the message", "name": "a name for this row", "to": "where the message goes",
+        "map": "how the message is converted", "drop": "the reason why the message is not sent",
+    },
+    "holidays": {"days": "2026-12-25, or 2026-12-24..2026-12-31"},
+}  # fmt: skip
+
+
+def _recipients(config: Config) -> list[str]:
+    routes = [f"route:{name}" for name, route in config.routes.items() if route.from_route]
+    return [*config.raw_values.get("target", ()), *routes, *(TOPIC_PREFIX + name for name in config.topics)]
+
+
+def _decimal_mark(table: Table) -> Mark:
+    return table.file.decimal_mark or ("." if table.file.is_workbook else "")
+
+
+def _describe_type(table: Table, kind: str) -> str:
+    number = f"a number such as 12{_decimal_mark(table) or '.'}50"
+    return {"int": "a whole number", "decimal": number, "bool": "true or false"}.get(kind, "")
+
+
+def describe_columns(table: Table) -> list[ColumnJson]:
+    options, is_routing = table.uses[0].options, table.kind == "routing"
+    about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
+    about |= dict.fromkeys(options.get("when", ()), "a condition: DE, DE | AT, >= 100, or empty for any value")
+    about |= _ABOUT.get(table.kind, {})
+    choices = {"to": _recipients(table.config), "map": list(table.config.maps)} if is_routing else {}
+    return [
+        {
+            "name": name, "about": about.get(name, ""), "is_key": at in table.key, "choices": choices.get(name, []),
+            "is_list": is_routing and name == "to",
+        }
+        for at, name in enumerate(table.columns)
+    ]  # fmt: skip
+
+
+def check_cells(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
+    """The first errors, one for each cell. Blank rows are not saved, so they have none."""
+    return list(islice(_find_errors(table, rows), MAX_ERRORS))
+
+
+def _find_errors(table: Table, rows: Sequence[Row]) -> Iterator[CellProblem]:
+    checks = [_RowCheck(table, use) for use in table.uses]
+    for number, (id, cells) in enumerate(rows, 1):
+        if not is_blank(cells):
+            row = dict(zip(table.columns, map(str.strip, cells), strict=True))
+            for column, text in dict(fault for check in checks for fault in check.find_faults(row, number)).items():
+                yield {"table": table.name, "row": id, "number": number, "column": column, "text": text}
+
+
+class _RowCheck:
+    """Checks the rows, in their order, for one use of the table."""
+
+    def __init__(self, table: Table, use: TableUse) -> None:
+        self._table = table
+        self._use = use
+        self._key = key_columns(use)
+        self._mark = _decimal_mark(table)
+        self._recipients = dict.fromkeys(_recipients(table.config))
+        self._seen: dict[object, int] = {}
+        is_first = use.kind == "routing" and table.config.routes[str(use.place[1])].match == "first"
+        self._is_unique = use.kind == "lookup" or is_first
+
+    def find_faults(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
+        if self._use.kind == "routing":
+            yield from self._check_case(row, number)
+        elif self._use.kind == "holidays":
+            yield from _check_days(row["days"], row["remark"])
+        else:
+            yield from self._check_values(row)
+        key = tuple([row[name] for name in self._key])
+        # A lookup finds each spelling in its own row, but the first case takes them all.
+        same = self._table.key_by_value(list(row.values())) if self._use.kind == "routing" else key
+        if self._is_unique and (first := self._seen.setdefault(same, number)) != number:
+            yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
+
+    def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:
+        delimiter, conditions = self._table.file.delimiter, self._use.options.get("when", ())
+        for column in conditions:
+            try:
+                parse_condition(row[column], lambda text: cell_number(text, self._mark, delimiter))
+            except ValueError:
+                examples = f"DE, DE | AT, ! DE, >= 100 < 500, > 12{self._mark or '.'}50 or >= 2026-12-31"
+                yield column, f'"{row[column]:.60}" is not a condition that a value can meet; write {examples}'
+        for column, kind in self._use.options.get("types", {}).items():
+            try:
+                cell_value("" if column in conditions else row[column], kind, self._mark, delimiter)
+            except ValueError:
+                yield column, f'"{row[column]:.60}" is not {_describe_type(self._table, kind)}'
+
+    def _check_case(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
+        names, maps = list(filter(None, NAME_SEPARATOR.split(row.get("to", "")))), self._table.config.maps
+        for name in names:
+            if name not in self._recipients and not name.startswith(TOPIC_PREFIX):
+                yield "to", f'there is no target "{name:.60}"; {suggest_word(name[:60], self._recipients)}'
+        if (name := row.get("map", "")) and name not in maps:
+            yield "map", f'there is no map "{name:.60}"; {suggest_word(name[:60], maps) if maps else "leave it empty"}'
+        if names and row.get("drop"):
+            yield "drop", "a row either has a target or drops the message; empty one of the two cells"
+        elif not names and not row.get("drop"):
+            yield ("to", "choose a target") if "to" in row else ("drop", "write why the message is dropped")
+        column = "name" if row.get("name") else "key"
+        if (first := self._seen.setdefault(row[column], number)) != number:
+            yield column, f'"{row[column]:.60}" already names row {first}'
+
+
+def _check_days(days: str, remark: str) -> Iterator[Fault]:
+    if not (days or remark.startswith("#")) or not _is_line(days) or split_closed_days(days)[1]:
+        yield "days", f'"{days:.60}" is not a date; write {_ABOUT["holidays"]["days"]}'
+    elif not _is_line(line := f"{days} {remark}") or split_closed_days(line)[0] != days:
+        yield "remark", "a remark is one line without dates"
+
+
+def _is_line(text: str) -> bool:
+    try:
+        parse_closed_days(text)
+    except ValueError:
+        return False
+    return len(text.splitlines()) <= 1

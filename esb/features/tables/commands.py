@@ -1,0 +1,315 @@
+"""`esb tables`: shows and changes the tables of a running bus, as the page does."""
+
+from __future__ import annotations
+
+import base64
+import shlex
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import click
+
+from esb.cli.client import call_api, load_reachable_config
+from esb.cli.options import config_option, table_options
+from esb.cli.output import CommandError, print_next, print_paths, print_response
+from esb.cli.terminal import print_line
+from esb.config.durable_write import write_whole
+from esb.config.locations import rejection_reason
+from esb.config.model import Config
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.stored_tables import StoredTable, read_all_stored, version_of
+from esb.features.tables import tables_output as output
+
+_REASON_HELP: Final = "The reason; stored with your name."
+_reason_option = click.option("--why", "--reason", "reason", help=_REASON_HELP)
+_draft_option = click.option("--draft", help="Use this draft in place of the applied rows.")
+_revision_option = click.option("--revision", type=int, help="Only if the draft still has this revision.")
+_yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
+
+
+@click.group(invoke_without_command=True, epilog="Example: esb tables")
+@config_option
+@table_options
+@click.pass_context
+def tables(context: click.Context, file: Path | None, as_json: bool) -> None:
+    """List routing tables, decision tables, lookups and holidays, with their drafts."""
+    context.obj = file
+    if context.invoked_subcommand is None:
+        found = _call(file, "GET", "")
+        print_response(found, as_json, output.print_tables)
+        if found["tables"]:
+            _suggest("show", found["tables"][0]["name"])
+
+
+def _subcommand(example: str) -> Callable[[Callable[..., None]], click.Command]:
+    """Declares the command that the example begins with."""
+    declare = tables.command(example.split()[0], epilog=f"Example: esb tables {example}")
+    return lambda function: declare(config_option(table_options(function)))
+
+
+def _call(file: Path | None, method: str, path: str, **fields: Any) -> Any:
+    given = {name: value for name, value in fields.items() if value is not None}
+    return call_api(file or click.get_current_context().obj, method, f"/tables{path}", given, local=False)
+
+
+def _suggest(*words: object) -> None:
+    print_next({"next": shlex.join(["esb", "tables", *map(str, words)])})
+
+
+def _name_draft(file: Path | None, draft: str, revision: int | None) -> dict[str, Any]:
+    """The fields that name a draft: with the given revision, or else with its present one."""
+    for table in _call(file, "GET", "")["tables"]:
+        for item in table["drafts"]:
+            if item["id"] == draft:
+                return {"draft": draft, "revision": item["revision"] if revision is None else revision}
+    raise CommandError(f'there is no draft "{draft}"; esb tables lists them', 1)
+
+
+def _report_edit(edited: Any, as_json: bool) -> None:
+    print_response(edited, as_json, output.print_edited)
+    if edited["errors"]:
+        _suggest("show", edited["draft"]["table"], "--draft", edited["draft"]["id"], "--only", "errors")
+        raise click.exceptions.Exit(1)
+    _suggest("review", edited["draft"]["id"])
+
+
+@_subcommand("show plants.csv Hamburg")
+@click.argument("table")
+@click.argument("words", nargs=-1)
+@_draft_option
+@click.option("--only", type=click.Choice(["changed", "errors"]), help="Only these rows of the draft.")
+@click.option("--offset", type=click.IntRange(0), help="Skip so many rows.")
+@click.option("--limit", type=click.IntRange(1), default=100, help="The most rows (default 100).")
+def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) -> None:
+    """Show the rows that have all WORDS, and how often each was used."""
+    print_response(_call(file, "GET", "/rows", q=" ".join(words), **fields), as_json, output.print_rows)
+
+
+@_subcommand("missing plants.csv")
+@click.argument("table")
+def missing(table: str, file: Path | None, as_json: bool) -> None:
+    """List the rows that held messages lack. Applying such a row releases its messages."""
+    print_response(_call(file, "GET", "/missing", table=table), as_json, output.print_missing)
+
+
+def _save(content: bytes, path: Path) -> str:
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_whole(path.resolve(), content)
+    except OSError as error:
+        raise CommandError(f"{path} cannot be written: {error.strerror}; name another place", 1) from error
+    return str(path)
+
+
+@_subcommand("download plants.csv plants.xlsx")
+@click.argument("table")
+@click.argument("path", type=click.Path(dir_okay=False, path_type=Path))
+@_draft_option
+def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> None:
+    """Write a table for a spreadsheet: as a workbook if PATH ends with .xlsx, else as CSV."""
+    if path.exists():
+        raise CommandError(f"{path} exists; remove it, or name another file", 1)
+    found = _call(file, "GET", "/download", format="xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields)
+    print_response({"files": [_save(base64.b64decode(found["content"]), path)]}, as_json, print_paths)
+
+
+def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable]:
+    """The changes that are only in the store. For a stopped bus they are those that its next start would read."""
+    try:
+        items = [item for item in _call(file, "GET", "")["tables"] if item["in_store"]]
+    except CommandError as error:
+        if (
+            error.exit_code == 3
+            and not rejection_reason(config.file)
+            and (found := read_all_stored(config.data_folder))
+        ):
+            return found
+        raise
+
+    def fetch(name: str) -> bytes:
+        return base64.b64decode(_call(file, "GET", "/download", table=name, format="file")["content"])
+
+    return {item["name"]: StoredTable(item["replaces"], fetch(item["name"])) for item in items}
+
+
+@_subcommand("export ../checkout")
+@click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
+def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
+    """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
+    config, written = load_reachable_config(file or click.get_current_context().obj)[0], []
+    for name, table in _read_unexported(file, config).items():
+        path = (folder or config.folder) / LOOKUPS_FOLDER / name
+        if path.is_file() and version_of(path.read_bytes()) not in (*table.replaces, version_of(table.content)):
+            raise CommandError(f"{path} has another change; export into an empty folder, and compare the files", 1)
+        written.append(_save(table.content, path))
+    print_response({"files": written}, as_json, print_paths)
+    if not written:
+        print_line("nothing to export: the files have all changes", err=True)
+
+
+def _parse_edit(cells: Sequence[str], row: int | None, before: int | None, op: str | None) -> dict[str, Any]:
+    """Raises UsageError for options that describe no edit, or two."""
+    if wrong := [cell for cell in cells if "=" not in cell]:
+        raise click.UsageError(f'"{wrong[0]}" is not COLUMN=TEXT')
+    op = op or ("set" if row else "put")
+    fields = {"cells": dict(cell.split("=", 1) for cell in cells), "row": row, "before": before}
+    given = {name: value for name, value in fields.items() if value}
+    needed = {"set": {"row", "cells"}, "remove": {"row"}, "move": {"row"}}.get(op, {"cells"})
+    if given.keys() - ({"before"} if op in ("insert", "move") else set()) != needed:
+        raise click.UsageError("give COLUMN=TEXT alone, with --row N or with --add; or --row N with --remove or --move")
+    return {"op": op, **given}
+
+
+@_subcommand("edit plants.csv code=HH plant=1100")
+@click.argument("table")
+@click.argument("cells", nargs=-1)
+@click.option("--row", type=click.IntRange(1), help="The row, as `esb tables show` numbers it.")
+@click.option("--add", "op", flag_value="insert", help="Add a row.")
+@click.option("--remove", "op", flag_value="remove", help="Remove the row.")
+@click.option("--move", "op", flag_value="move", help="Move the row.")
+@click.option("--before", type=click.IntRange(1), help="With --add or --move: before this row, not at the end.")
+@_draft_option
+@_revision_option
+def edit(table: str, draft: str | None, revision: int | None, file: Path | None, as_json: bool, **change: Any) -> None:
+    """Change one row in a draft. CELLS are COLUMN=TEXT. Without --row, the row with this key is changed or added."""
+    edits = [_parse_edit(**change)]
+    basis = _name_draft(file, draft, revision) if draft else {}
+    _report_edit(_call(file, "POST", "/edit", table=table, edits=edits, **basis), as_json)
+
+
+@_subcommand("upload plants.csv plants.xlsx")
+@click.argument("table")
+@click.argument("path", type=click.File("rb"))
+def upload(table: str, path: BinaryIO, file: Path | None, as_json: bool) -> None:
+    """Make a new draft with all rows of a CSV file or a workbook."""
+    _report_edit(_call(file, "POST", "/edit", table=table, upload=base64.b64encode(path.read()).decode()), as_json)
+
+
+def _stop_if_blocked(found: Any) -> None:
+    if any(conflict["blocks"] for conflict in found["conflicts"]):
+        _suggest("merge", found["draft"]["id"])
+    if not found["can_apply"]:
+        raise CommandError("the draft cannot be applied as it is", 1)
+
+
+@_subcommand("review DRAFT")
+@click.argument("draft")
+@click.option("--last", type=click.IntRange(0), help="Test so many recent messages.")
+@click.option("--limit", type=click.IntRange(1), help="The most changed rows to show.")
+def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
+    """Show the changed cells of a draft, its conflicts, and its effect on recent messages."""
+    found = _call(file, "GET", "/review", draft=draft, **fields)
+    print_response(found, as_json, output.print_review)
+    _stop_if_blocked(found)
+    if found["draft"]["state"] != "scheduled":
+        verb = "apply" if found["draft"]["state"] == "open" else "approve"
+        _suggest(verb, draft, "--revision", found["draft"]["revision"], "--why", "REASON")
+
+
+def _confirm(file: Path | None, draft: str, revision: int | None, question: str) -> int:
+    """Shows the review and asks. Returns the revision that the person has seen."""
+    found = _call(file, "GET", "/review", draft=draft)
+    with redirect_stdout(sys.stderr):
+        print_response(found, False, output.print_review)
+    _stop_if_blocked(found)
+    if not sys.stdin.isatty():
+        raise CommandError("nothing was done: without a terminal, confirm with --yes", 2)
+    click.confirm(question, abort=True, err=True)
+    return int(found["draft"]["revision"]) if revision is None else revision
+
+
+def _decide(
+    verb: str, *, file: Path | None, as_json: bool, draft: str, revision: int | None, yes: bool = True, **fields: Any
+) -> None:
+    if not yes:
+        revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
+    outcome = _call(file, "POST", f"/{verb}", **_name_draft(file, draft, revision), **fields)
+    print_response(outcome, as_json, output.print_outcome)
+    if outcome["state"] == "applied":
+        _suggest("replay", outcome["table"], outcome["change"], "--dry-run")
+
+
+@_subcommand('apply DRAFT --why "Hamburg has moved" --update')
+@click.argument("draft")
+@click.option("--why", "--reason", "reason", required=True, help=_REASON_HELP)
+@click.option("--at", help="The time from which the change counts (default now).")
+@click.option("--update", is_flag=True, help="Also update the deliveries that wait.")
+@_revision_option
+@_yes_option
+def apply(**options: Any) -> None:
+    """Apply a draft to its table alone, or send it for approval."""
+    _decide("apply", **options)
+
+
+@_subcommand("approve DRAFT")
+@click.argument("draft")
+@_reason_option
+@_revision_option
+@_yes_option
+def approve(**options: Any) -> None:
+    """Approve the draft of another person. It is applied now, or at its time."""
+    _decide("approve", **options)
+
+
+@_subcommand('reject DRAFT --why "wrong plant"')
+@click.argument("draft")
+@_reason_option
+@_revision_option
+def reject(**options: Any) -> None:
+    """Send back or withdraw a draft that waits for approval or for its time."""
+    _decide("reject", **options)
+
+
+@_subcommand("discard DRAFT")
+@click.argument("draft")
+@_revision_option
+def discard(**options: Any) -> None:
+    """Delete a draft."""
+    _decide("discard", **options)
+
+
+@_subcommand("merge DRAFT --prefer draft")
+@click.argument("draft")
+@click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that decides cells that both changed.")
+@_revision_option
+def merge(draft: str, revision: int | None, prefer: str | None, file: Path | None, as_json: bool) -> None:
+    """Combine a draft with the changes that were applied, or made in the file, since it began."""
+    _report_edit(_call(file, "POST", "/merge", prefer=prefer, **_name_draft(file, draft, revision)), as_json)
+
+
+@_subcommand("history plants.csv")
+@click.argument("table")
+@click.option("--limit", type=click.IntRange(1), help="The most changes.")
+def history(file: Path | None, as_json: bool, **fields: Any) -> None:
+    """List the changes of a table, with who edited and who approved."""
+    print_response(_call(file, "GET", "/history", **fields), as_json, output.print_history)
+
+
+@_subcommand("undo plants.csv CHANGE")
+@click.argument("table")
+@click.argument("change")
+def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
+    """Make a draft that takes back a change of the history."""
+    _report_edit(_call(file, "POST", "/undo", **fields), as_json)
+
+
+def _add_follow_up(verb: str, about: str) -> None:
+    @_subcommand(f"{verb} plants.csv CHANGE")
+    @click.argument("table")
+    @click.argument("change")
+    @click.option("--dry-run", is_flag=True, help="Only count them.")
+    @_reason_option
+    def follow_up(dry_run: bool, reason: str | None, file: Path | None, as_json: bool, **fields: Any) -> None:
+        if dry_run:
+            print_response(_call(file, "GET", "/affected", **fields), as_json, output.print_affected)
+        else:
+            print_response(_call(file, "POST", f"/{verb}", reason=reason, **fields), as_json, output.print_finished)
+
+    follow_up.help = about
+
+
+_add_follow_up("update", "Update the waiting deliveries that a change alters.")
+_add_follow_up("replay", "Replay the dead letters and parked messages that a change alters.")

@@ -1,0 +1,73 @@
+"""Finds the other changes of a draft's table: applied ones, those of its file, and other drafts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from esb.admin.control_bus import ControlBus
+from esb.config.stored_tables import version_of
+from esb.errors import DecodeError
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.differences import align_rows, compare_rows, merge_rows
+from esb.features.tables.draft import Draft, DraftRows, read_drafts, read_rows
+from esb.features.tables.responses import ConflictJson
+from esb.features.tables.table import Cells, Row, Table
+from esb.features.tables.table_changes import TableConflict, read_disk
+
+MAX_SHOWN: Final = 200
+
+
+def read_version(table: Table, content: bytes) -> list[Cells]:
+    """The rows of another version of the table's file. Raises TableConflict."""
+    try:
+        file = table.file if content == table.content else table.read(content)
+    except DecodeError as error:
+        raise TableConflict(f"an admin must correct the file {table.name}: {error}") from None
+    if list(file.columns) != table.columns:
+        raise TableConflict(f"that version of {table.name} has other columns; only an admin can apply it")
+    return [record.cells for record in file.rows]
+
+
+def _describe(table: Table, own: DraftRows, old: Sequence[Row], new: Sequence[Cells], text: str) -> ConflictJson:
+    changes = compare_rows(table, old, align_rows(table, old, new, len(old) + 1))[:MAX_SHOWN]
+    clashes = merge_rows(table, own.base, own.rows, new)[1][:MAX_SHOWN]
+    return {"source": "applied", "text": text, "draft": "", "blocks": True, "changes": changes, "clashes": clashes}
+
+
+def find_blocking(table: Table, draft: Draft, own: DraftRows) -> Iterator[ConflictJson]:
+    """The conflicts that must be merged before the draft can be applied. Blocks."""
+    if draft.base != table.version:
+        text = f"{table.name} was changed after this draft began"
+        yield _describe(table, own, own.base, read_version(table, table.content), text)
+    disk = read_disk(table.config, table.name)
+    if version_of(disk) not in (table.version, draft.disk):
+        text = f"the file {table.name} has changes on disk that are not applied"
+        try:
+            yield {**_describe(table, own, table.rows, read_version(table, disk), text), "source": "disk"}
+        except TableConflict as error:
+            text = f"{text}; {error}"
+            yield {"source": "disk", "text": text, "draft": "", "blocks": True, "changes": [], "clashes": []}
+
+
+async def find_conflicts(control: ControlBus, table: Table, draft: Draft, own: DraftRows) -> list[ConflictJson]:
+    conflicts: list[ConflictJson] = await asyncio.to_thread(list, find_blocking(table, draft, own))
+    for other in await read_drafts(control):
+        if other.table == table.name and other.id != draft.id and any(other.counts.values()):
+            rows = await read_rows(control, table, other)
+            text = f"another draft of this table, by {', '.join(other.authors)}, is {other.state}"
+            found = await asyncio.to_thread(_describe, table, own, rows.base, [cells for _, cells in rows.rows], text)
+            conflicts.append({**found, "source": "draft", "draft": other.id, "blocks": False})
+    return conflicts
+
+
+async def describe_overtaken(control: ControlBus, name: str = "") -> list[str]:
+    """The scheduled drafts, of one table or of all, that will fail because their table has changed."""
+    drafts = [item for item in await read_drafts(control) if item.state == "scheduled" and name in ("", item.table)]
+    tables = await read_catalog(control) if drafts else {}
+    return [
+        f"draft {item.id} of {item.table} will fail at its time: merge it with the newer rows, and schedule it again"
+        for item in drafts
+        if item.table in tables and item.base != tables[item.table].version
+    ]

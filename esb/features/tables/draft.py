@@ -1,0 +1,150 @@
+"""The draft of a table, and its place in the store."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import cached_property
+from typing import Final
+from weakref import WeakKeyDictionary
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import NotFound
+from esb.admin.request_types import OnBehalf
+from esb.admin.serializers import format_time
+from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.outbox.transaction import Transaction
+from esb.features.drafts import queries as drafts
+from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState
+from esb.features.tables.rights import may_approve, open_table
+from esb.features.tables.table import Row, Table, search_texts
+from esb.features.tables.table_changes import TableConflict
+
+_OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
+
+
+class Draft(Struct, frozen=True, kw_only=True):
+    """`base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
+    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time."""
+
+    id: str
+    table: str
+    base: str
+    counts: ChangeCounts
+    revision: int = 0
+    disk: str = ""
+    state: DraftState = "open"
+    authors: list[str] = []
+    edited: float = 0.0
+    error_count: int = 0
+    undoes: str = ""
+    reason: str = ""
+    at: float | None = None
+    update: bool = False
+    submitter: str = ""
+    approver: str = ""
+    note: str = ""
+    has_failed: bool = False
+
+    @property
+    def replaces_file(self) -> bool:
+        """Whether it changes the file even if it has the running rows."""
+        return self.disk not in ("", self.base)
+
+    def reopened(self, note: str = "") -> Draft:
+        """The draft without its submission and approval."""
+        return replace(self, state="open", approver="", submitter="", at=None, note=note, has_failed=False)
+
+    def with_author(self, name: str) -> Draft:
+        return replace(self, authors=list(dict.fromkeys([*self.authors, name])))
+
+
+class DraftRows(Struct, frozen=True, dict=True):
+    """The id of a row in `base` is its number."""
+
+    columns: list[str]
+    base: list[Row]
+    rows: list[Row]
+    next_id: int
+    errors: list[CellProblem] = []
+    changed: list[int] = []
+
+    @cached_property
+    def search_texts(self) -> list[str]:
+        return search_texts(self.rows)
+
+
+_LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKeyDictionary()
+
+
+async def read_drafts(control: ControlBus) -> list[Draft]:
+    return [msgspec.msgpack.decode(row.about, type=Draft) for row in await control.query(drafts.read_drafts, "table")]
+
+
+async def open_draft(
+    control: ControlBus, caller: OnBehalf, id: str, revision: int | None = None
+) -> tuple[Table, Draft]:
+    """A draft that the caller may read. Raises NotFound, Forbidden, and TableConflict for another revision."""
+    draft = next((item for item in await read_drafts(control) if item.id == id), None)
+    if draft is None:
+        raise NotFound(f"there is no draft {id!r:.40}; it may have been applied or discarded")
+    table = await open_table(control, caller, draft.table)
+    if revision is not None and revision != draft.revision:
+        raise TableConflict(_OUTDATED)
+    return table, draft
+
+
+async def read_rows(control: ControlBus, table: Table, draft: Draft) -> DraftRows:
+    """The rows of a draft in the table's present columns. Raises TableConflict."""
+    if (known := _LAST_READ.get(table)) is not None and known[:2] == (draft.id, draft.revision):
+        return known[2]
+    found = await control.query(drafts.read_draft, "table", draft.id)
+    if found is None or found[0].revision != draft.revision:
+        raise TableConflict(_OUTDATED)
+    rows = await asyncio.to_thread(_decode_rows, found[1], table.columns)
+    _LAST_READ[table] = draft.id, draft.revision, rows
+    return rows
+
+
+def _decode_rows(content: bytes, columns: list[str]) -> DraftRows:
+    stored = msgspec.msgpack.decode(content, type=DraftRows)
+    if stored.columns == columns:
+        return stored
+    places = [stored.columns.index(name) if name in stored.columns else None for name in columns]
+    base, rows = (
+        [(id, ["" if at is None else cells[at] for at in places]) for id, cells in side]
+        for side in (stored.base, stored.rows)
+    )
+    return replace(stored, columns=columns, base=base, rows=rows)
+
+
+async def save_draft(
+    control: ControlBus, draft: Draft, rows: DraftRows | None = None, action: OperatorAction | None = None
+) -> Draft:
+    """Saves the next revision, and writes the action to the journal. Raises TableConflict."""
+    draft = replace(draft, revision=draft.revision + 1)
+    row = drafts.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
+    content = None if rows is None else await asyncio.to_thread(msgspec.msgpack.encode, rows)
+
+    def save(transaction: Transaction) -> bool:
+        is_saved = drafts.save_draft(transaction, row, content)
+        if is_saved and action is not None:
+            log_action(transaction, action, f"table {draft.table}")
+        return is_saved
+
+    if not await control.access.commit(save):
+        raise TableConflict(_OUTDATED)
+    return draft
+
+
+def draft_json(caller: OnBehalf, table: Table, draft: Draft) -> DraftJson:
+    return {
+        "id": draft.id, "table": draft.table, "revision": draft.revision, "state": draft.state,
+        "authors": draft.authors, "edited": format_time(draft.edited), "reason": draft.reason,
+        "at": None if draft.at is None else format_time(draft.at), "update": draft.update, "approver": draft.approver,
+        "note": draft.note, "counts": draft.counts, "error_count": draft.error_count,
+        "may_approve": may_approve(caller, table, draft.authors),
+    }  # fmt: skip

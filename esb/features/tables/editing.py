@@ -1,0 +1,131 @@
+"""Endpoints that make and change drafts. Every change ends the draft's submission and approval."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from base64 import b64decode
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, NotFound
+from esb.admin.request_types import OnBehalf
+from esb.config.stored_tables import version_of
+from esb.features.tables import table_history
+from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.conflicts import read_version
+from esb.features.tables.differences import align_rows, compare_rows, count_changes, merge_rows
+from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
+from esb.features.tables.edits import RowEditor
+from esb.features.tables.files.reading import read_upload
+from esb.features.tables.requests import ChangeRequest, EditRequest, MergeRequest
+from esb.features.tables.responses import Edited
+from esb.features.tables.rights import actor_of, open_table, require_editor
+from esb.features.tables.table import Cells, Table
+from esb.features.tables.table_changes import TableConflict, read_disk
+
+MAX_DRAFTS: Final = 20
+MAX_ROWS: Final = 200_000
+
+
+async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
+    """Changes a draft, or makes one."""
+    async with control.require_bus().table_lock:
+        table = await open_table(control, request, request["table"])
+        require_editor(request, table)
+        if request.get("draft"):
+            _, draft = await open_draft(control, request, request["draft"], request.get("revision") or 0)
+            if draft.table != table.name:
+                raise BadRequest(f"draft {draft.id} belongs to {draft.table}")
+            content = await read_rows(control, table, draft)
+        elif request.get("version") not in (None, "", table.version):
+            raise TableConflict(f"{table.name} was changed meanwhile; look at it again")
+        else:
+            draft = await _new_draft(control, table)
+            content = DraftRows(table.columns, table.rows, table.rows, len(table.rows) + 1)
+        content, inserted = await asyncio.to_thread(_edit_rows, table, content, request)
+        return {**await _save(control, request, table, draft, content), "inserted": inserted}
+
+
+def _edit_rows(table: Table, content: DraftRows, request: EditRequest) -> tuple[DraftRows, list[int]]:
+    rows, next_id = content.rows, content.next_id
+    if "upload" in request:
+        rows = align_rows(table, content.base, read_upload(b64decode(request["upload"]), table.file), next_id)
+        next_id += len(rows)
+    editor = RowEditor(table, rows, next_id)
+    editor.apply(request.get("edits", ()))
+    return DraftRows(table.columns, content.base, list(editor.rows()), editor.next_id), editor.inserted
+
+
+async def _new_draft(control: ControlBus, table: Table) -> Draft:
+    if sum(item.table == table.name for item in await read_drafts(control)) >= MAX_DRAFTS:
+        raise BadRequest(f"{table.name} has {MAX_DRAFTS} drafts; apply or discard one first")
+    return Draft(id=secrets.token_hex(6), table=table.name, base=table.version, counts=count_changes([]))
+
+
+async def _save(control: ControlBus, caller: OnBehalf, table: Table, draft: Draft, content: DraftRows) -> Edited:
+    if len(content.rows) > MAX_ROWS:
+        raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows; change a larger table in its file")
+    errors = await asyncio.to_thread(check_cells, table, content.rows)
+    changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
+    note = "" if draft.state == "open" else f"{actor_of(caller)} changed it after it was {draft.state}"
+    draft = draft.reopened(note).with_author(actor_of(caller))
+    draft = replace(draft, edited=control.current_time, counts=count_changes(changes), error_count=len(errors))
+    draft = await save_draft(control, draft, replace(content, errors=errors, changed=[item["row"] for item in changes]))
+    return {"draft": draft_json(caller, table, draft), "inserted": [], "errors": errors}
+
+
+def _based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:
+    old = list(enumerate(base, 1))
+    return DraftRows(table.columns, old, align_rows(table, old, rows, len(old) + 1), len(old) + len(rows) + 1)
+
+
+def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -> DraftRows:
+    """The draft with the changes of another version, based on the running table. Raises TableConflict."""
+    theirs = read_version(table, other)
+    rows, clashes = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer == "draft")
+    if clashes and prefer is None:
+        raise TableConflict(f'both sides have changed the row "{clashes[0]["key"]:.60}"; say which side counts')
+    return _based_on(table, [cells for _, cells in table.rows], rows)
+
+
+async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
+    """Adds to a draft the changes that were applied since it began, and those of the file on disk."""
+    async with control.require_bus().table_lock:
+        table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
+        require_editor(request, table)
+        content = await read_rows(control, table, draft)
+        disk = await asyncio.to_thread(read_disk, table.config, table.name)
+        for other in [table.content, *([] if version_of(disk) in (table.version, draft.disk) else [disk])]:
+            content = await asyncio.to_thread(_merge, table, content, other, request.get("prefer"))
+        return await _save(control, request, table, replace(draft, base=table.version, disk=version_of(disk)), content)
+
+
+async def read_contents(control: ControlBus, table: Table, change: str) -> tuple[bytes, bytes]:
+    """The file before and after a change. Raises NotFound."""
+    contents = await control.query(table_history.read_content, table.name, change)
+    if contents is None:
+        raise NotFound(f"{table.name} has no change {change!r:.40}, or its rows are no longer stored")
+    return await asyncio.to_thread(table_history.unpack_contents, contents)
+
+
+async def undo_change(control: ControlBus, request: ChangeRequest) -> Edited:
+    """Makes the draft that takes one change back. Later changes stay; those of the same cells are a conflict."""
+    async with control.require_bus().table_lock:
+        table = await open_table(control, request, request["table"])
+        require_editor(request, table)
+        before, after = await read_contents(control, table, request["change"])
+        draft = replace(await _new_draft(control, table), undoes=request["change"])
+        if table.content == before and await asyncio.to_thread(read_disk, table.config, table.name) == after:
+            draft = replace(draft, disk=version_of(after))  # after a rollback only the file has the change
+        content = await asyncio.to_thread(
+            lambda: _based_on(table, read_version(table, after), read_version(table, before))
+        )
+        try:
+            content = await asyncio.to_thread(_merge, table, content, table.content, None)
+        except TableConflict:
+            draft = replace(draft, base=version_of(after))
+        return await _save(control, request, table, draft, content)

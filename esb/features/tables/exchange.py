@@ -1,0 +1,125 @@
+"""Brings the changes of tables to all workers and nodes. Each applies them itself, and keeps the same history."""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final, TypedDict
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest
+from esb.errors import EsbError
+from esb.features.tables import table_history
+from esb.features.tables.aftermath import finish_change
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.members import Replies, ask_members
+from esb.features.tables.requests import ExchangeRequest
+from esb.features.tables.table_changes import TableConflict, apply_change, report_trouble
+from esb.features.tables.table_history import TableChange
+from esb.features.tables.trial import running_replanner
+
+MAX_OFFER_BYTES: Final = 5_000_000
+"""The compressed contents that fit into one request between nodes."""
+
+
+class Offer(Struct, frozen=True):
+    """Changes of one table, the newest first, with the contents of the first ones. `is_running` says whether the
+    sender runs the newest one; otherwise they are only history."""
+
+    changes: list[TableChange]
+    contents: list[bytes]
+    is_running: bool
+
+
+class Exchanged(TypedDict):
+    offers: list[str]
+    notes: list[str]
+    warnings: list[str]
+
+
+async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[str]:
+    """The changes after these times, as far as they fit into one request."""
+    offers, room = list[str](), MAX_OFFER_BYTES
+    for name, after in known.items():
+        changes = await control.query(table_history.read_changes, name, table_history.MAX_CONTENTS, after)
+        contents: list[bytes] = []
+        for change in changes:
+            content = await control.query(table_history.read_content, name, change.id)
+            if content is None or (len(content) > room and (offers or contents)):
+                break
+            contents.append(content)
+            room -= len(content)
+        if contents:
+            table = (await read_catalog(control)).get(name)
+            offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
+            offers.append(b64encode(msgspec.msgpack.encode(offer)).decode())
+    return offers
+
+
+async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
+    """Sends offers to all other members, and adopts the changes that they have and this store lacks."""
+    newest = {name: repr(change.at) for name, change in (await control.query(table_history.read_newest)).items()}
+    replies = await ask_members(control.require_bus(), "/tables/exchange", {"newest": newest, "offers": offers})
+    for response in replies.found.values():
+        await _adopt_all(control, response["offers"])
+    return replies
+
+
+async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exchanged:
+    """Adopts the offered changes, and responds with those that the sender lacks."""
+    try:
+        known = {name: float(request["newest"].get(name, 0)) for name in await control.query(table_history.read_newest)}
+        return {**await _adopt_all(control, request["offers"]), "offers": await make_offers(control, known)}
+    except (ValueError, msgspec.DecodeError):
+        raise BadRequest("this is no request of a worker or node") from None
+
+
+async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
+    bus = control.require_bus()
+    result: Exchanged = {"offers": [], "notes": [], "warnings": []}
+    for text in offers:
+        offer, before = msgspec.msgpack.decode(b64decode(text), type=Offer), running_replanner(bus)
+        try:
+            async with bus.table_lock:
+                is_applied = await _adopt(control, offer)
+        except EsbError as error:
+            result["warnings"].append(f"the last change of {offer.changes[0].name} is not applied here: {error}")
+            report_trouble(bus, offer.changes[0].name, result["warnings"][-1])
+            continue
+        if is_applied:
+            notes, warnings = await finish_change(control, offer.changes[0], before)
+            result["notes"] += notes
+            result["warnings"] += warnings
+    return result
+
+
+async def _adopt(control: ControlBus, offer: Offer) -> bool:
+    """Of two changes that did not know of each other the later one counts; the status then names the other one."""
+    bus, newest, trouble = control.require_bus(), offer.changes[0], ""
+    own = await control.query(table_history.read_changes, newest.name)
+    if own and own[0].at >= newest.at:
+        return False
+    table = (await read_catalog(control)).get(newest.name) if offer.is_running else None
+    if table is not None:
+        if table.version not in {version for item in offer.changes for version in (item.before, item.after)}:
+            if not own or own[0].after != table.version:
+                raise TableConflict(
+                    "this member runs another version of the file; copy the right one here and apply it"
+                )
+            if own[0].id not in {item.id for item in offer.changes}:
+                trouble = f"a later change on another node has replaced the one by {', '.join(own[0].authors)}"
+        await apply_change(bus, replace(newest, before=table.version, replaces=[]), offer.contents[0])
+    saved = {item.id for item in own} | (set() if table is None else {newest.id})
+    for at, change in enumerate(offer.changes):
+        if change.id not in saved:
+            content = offer.contents[at] if at < len(offer.contents) else None
+            await bus.store.write(
+                partial(table_history.save_change, change=replace(change, replaces=[]), content=content)
+            )
+    report_trouble(bus, newest.name, trouble)
+    return table is not None

@@ -1,0 +1,130 @@
+"""Gives the file of a table new rows and keeps all else, so that version control sees a small difference."""
+
+from __future__ import annotations
+
+import codecs
+import io
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from itertools import zip_longest
+from typing import Final, NamedTuple
+
+from esb.config.sections.csv_file import CsvFile
+from esb.errors import DecodeError
+from esb.features.tables.files.reading import WORKBOOK_SUFFIX, read_table, refusing_as_decode_error
+from esb.message.csv_reader import CsvDialect
+from esb.plugin.on_demand import table_writer
+
+_MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+_SPECIAL: Final = frozenset('"\r\n')
+
+
+class _Line(NamedTuple):
+    """A row as the file has it. `gap` is the text between it and the row above."""
+
+    cells: Sequence[str]
+    text: str
+    gap: str = ""
+
+
+def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
+    """The file with these rows, without blank ones. Raises DecodeError when it would be read as other rows."""
+    filled = [list(row) for row in rows if "".join(row).strip()]
+    old = [record.cells for record in own.rows]
+    if filled == old:
+        return own.data
+    if own.is_workbook:
+        with refusing_as_decode_error():
+            writer = table_writer(WORKBOOK_SUFFIX)
+            data = bytes(writer.rewrite_table(own.data, own.form.sheet, own.form.range, old, filled, own.decimal_mark))
+    else:
+        data = _rewrite_text(own, filled)
+    written = read_table(own.name, data, own.form, own.decimal_mark, own.columns)
+    for number, (row, record) in enumerate(zip_longest(filled, written.rows), 1):
+        if record is None or row != record.cells:
+            cause = "the file cannot hold it as it is; does it have merged cells?"
+            cause = "it repeats the names of the columns; remove it" if row == list(own.columns) else cause
+            raise DecodeError(f"row {number}: {cause}", code="M210")
+    return data
+
+
+def quote_cell(cell: str, delimiter: str, *, always: bool = False) -> str:
+    """A cell as CSV, with quotes where it needs them."""
+    if always or delimiter in cell or cell.startswith(" ") or not _SPECIAL.isdisjoint(cell):
+        return '"' + cell.replace('"', '""') + '"'
+    return cell
+
+
+def _rewrite_text(own: CsvFile, rows: list[list[str]]) -> bytes:
+    mark = next((mark for mark in _MARKS if own.data.startswith(mark)), b"")
+    encoding = _MARKS.get(mark) or str(own.form.encoding or "utf-8").removesuffix("-sig")
+    text = own.data[len(mark) :].decode(encoding)
+    newline = _line_end(_split_lines(text)[0]) or "\n"
+    last_mark = "\x1a" if text.endswith("\x1a") else ""
+    text = text.removesuffix(last_mark)
+    added = "" if text.endswith(("\r", "\n")) else newline
+    head, lines, tail = _split_file(text + added, own)
+    header = _Line(own.columns, _split_lines(head.rstrip(f"\r\n {own.delimiter}"))[-1])
+    body = _merge_lines(lines, rows, header, CsvDialect(own.delimiter, skip_spaces=True), newline)
+    try:
+        return mark + (f"{head}{body}{tail}".removesuffix(added) + last_mark).encode(encoding)
+    except UnicodeEncodeError as error:
+        letter = error.object[error.start]
+        number, at = next((n, at) for n, row in enumerate(rows, 1) for at, cell in enumerate(row) if letter in cell)
+        message = f"row {number}, {own.columns[at]}: the file is saved as {encoding}, which has no letter {letter!r}"
+        raise DecodeError(message, code="M213") from None
+
+
+def _split_lines(text: str) -> list[str]:
+    return io.StringIO(text, newline="").readlines()
+
+
+def _line_end(line: str) -> str:
+    return line[len(line.rstrip("\r\n")) :]
+
+
+def _split_file(text: str, own: CsvFile) -> tuple[str, list[_Line], str]:
+    """The text above the first row, the rows, and the text below the last one."""
+    lines, rows = _split_lines(text), []
+    first = end = own.rows[0].line - 1 if own.rows else len(lines)
+    for record in own.rows:
+        start = record.line - 1
+        gap, end = "".join(lines[end:start]), start + len(_split_lines(record.text))
+        rows.append(_Line(record.cells, "".join(lines[start:end]), gap))
+    return "".join(lines[:first]), rows, "".join(lines[end:])
+
+
+def _merge_lines(lines: list[_Line], rows: list[list[str]], header: _Line, dialect: CsvDialect, newline: str) -> str:
+    """Takes the text of each row that the file has. Another row is written like the line in whose place it stands."""
+    places: dict[tuple[str, ...], deque[int]] = defaultdict(deque)
+    for at, line in enumerate(lines):
+        places[tuple(line.cells)].append(at)
+    found = [same.popleft() if (same := places.get(tuple(row))) else None for row in rows]
+    unused = set(range(len(lines))).difference(found)
+    parts, following = [], 0
+    for row, place in zip(rows, found, strict=True):
+        if place is not None:
+            parts += [lines[place].gap, lines[place].text]
+            following = place + 1
+            continue
+        if following in unused:
+            unused.remove(following)
+            parts.append(lines[following].gap)
+            following += 1
+        model = lines[max(following - 1, 0)] if lines else header
+        parts += [_write_like(row, model, dialect), _line_end(model.text) or newline]
+    return "".join(parts)
+
+
+def _write_like(row: list[str], model: _Line, dialect: CsvDialect) -> str:
+    """A row with the spaces, the optional quotes and the empty last columns of another line."""
+    texts = dialect.split_raw(model.text.rstrip("\r\n").lstrip("\ufeff"))
+    is_whole = len(texts) >= len(row)
+    texts += [""] * (len(row) - len(texts))
+    for at, (cell, before) in enumerate(zip(row, model.cells, strict=True)):
+        if cell != before or not is_whole:
+            bare = texts[at].lstrip(" ")
+            is_quoted = bare.startswith('"') and quote_cell(before, dialect.delimiter) == before
+            value = "=" + quote_cell(cell, "", always=True) if cell.startswith('="') else cell
+            texts[at] = texts[at].removesuffix(bare) + quote_cell(value, dialect.delimiter, always=is_quoted)
+    return dialect.delimiter.join(texts)

@@ -1,0 +1,129 @@
+"""The ways to a draft of a table: the grid with the requests of its script, an upload, a missing row, and undo."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+from aiohttp import web
+
+from esb.admin.request_parsing import BadRequest
+from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.tables.pages import ROWS_OF_PAGE, read_rows, refusal_notice, table_of, table_url
+
+_READ_ROWS: Final = 2 * ROWS_OF_PAGE
+"""The script also knows the rows below its page: it inserts before them, and its rows can move there."""
+
+
+def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
+    """The value of a field that has JSON; None for an empty one. Raises BadRequest."""
+    try:
+        return msgspec.json.decode(form[name], type=kind) if form.get(name) else None
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        raise BadRequest(f"the form's {name} is not readable") from None
+
+
+def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
+    """The draft or the version that the person has seen."""
+    if form.get("draft"):
+        return {"draft": form["draft"], "revision": parse_field(form, "revision", int)}
+    return {"version": form.get("version") or None}
+
+
+def find_own_draft(visit: Visit, table: Mapping[str, Any]) -> Any:
+    """The open draft that this person has edited, or None."""
+    drafts = [item for item in table["drafts"] if item["state"] == "open"]
+    return next((item for item in drafts if not visit.principal.name or visit.principal.name in item["authors"]), None)
+
+
+def leave_ended_draft(visit: Visit, error: Refused) -> web.Response:
+    """Leads from the address of a draft that has ended to the history. Raises any other error again."""
+    if error.status != 404:
+        raise error
+    return visit.redirect(table_url(visit, "history"), Notice("info", "This draft was applied or discarded."))
+
+
+async def show_grid(visit: Visit) -> web.Response:
+    try:
+        found, paging = await read_rows(visit, visit.request.query.get("draft", ""), _READ_ROWS)
+    except Refused as error:
+        return leave_ended_draft(visit, error)
+    table = found["table"]
+    if not table["may_edit"]:
+        return visit.redirect(table_url(visit))
+    if found["draft"] is None and (own := find_own_draft(visit, table)):
+        return visit.redirect(str(visit.request.rel_url.update_query(draft=own["id"])))
+    return visit.render("tables/grid.html", found=found, table=table, draft=found["draft"], paging=paging)
+
+
+async def read_cells(visit: Visit) -> web.Response:
+    """The rows for the script. The token is that of the present session: the person may have signed in again."""
+    try:
+        found, _ = await read_rows(visit, visit.request.query.get("draft", ""), _READ_ROWS)
+    except Refused as error:
+        return web.json_response({"title": str(error)}, status=error.status)
+    return web.json_response({**found, "csrf": visit.csrf_token})
+
+
+async def save_cells(visit: Visit) -> web.Response:
+    form = await visit.form()
+    edits = parse_field(form, "edits", list[dict[str, Any]])
+    try:
+        edited = await visit.post("/tables/edit", table=table_of(visit), **_basis_of(form), edits=edits)
+    except Refused as error:
+        return web.json_response({"title": str(error)}, status=error.status)
+    return web.json_response(edited)
+
+
+async def upload(visit: Visit) -> web.Response:
+    """An upload is always a new draft, so that it replaces nothing that somebody has typed."""
+    form, file = await visit.form(), (await visit.request.post()).get("file")
+    if not isinstance(file, web.FileField):
+        return visit.redirect(table_url(visit), Notice("failing", "Choose a CSV file or a workbook first."))
+    with file.file:
+        content = base64.b64encode(file.file.read()).decode()
+    try:
+        edited = await visit.post("/tables/edit", table=table_of(visit), version=form.get("version"), upload=content)
+    except Refused as error:
+        return visit.redirect(table_url(visit), refusal_notice(f"{file.filename} was not taken", error))
+    draft = edited["draft"]
+    if not any(draft["counts"].values()):
+        await visit.post("/tables/discard", draft=draft["id"], revision=draft["revision"])
+        return visit.redirect(table_url(visit), Notice("info", f"{file.filename} has the same rows as the table."))
+    if any(item["row"] for item in edited["errors"]):
+        return visit.redirect(table_url(visit, "edit", draft=draft["id"], only="errors"))
+    return visit.redirect(table_url(visit, "review", draft=draft["id"]))
+
+
+async def add_row(visit: Visit) -> web.Response:
+    """Puts a row that a message lacks into the person's draft. A second click adds no second row."""
+    cells = parse_field(await visit.form(), "cells", dict[str, str]) or {}
+    found = await visit.get("/tables/rows", table=table_of(visit), limit=1)
+    has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
+    table, edit = found["table"], {"op": "put" if has_key else "insert", "cells": cells}
+    own = find_own_draft(visit, table)
+    basis = {"draft": own["id"], "revision": own["revision"]} if own else {}
+    edited = await visit.post("/tables/edit", table=table["name"], **basis, edits=[edit])
+    notice = Notice("info", "Fill in the new row. Its messages are released when the change is applied.")
+    return visit.redirect(table_url(visit, "edit", draft=edited["draft"]["id"], only="changed") + "#fill", notice)
+
+
+async def undo(visit: Visit) -> web.Response:
+    try:
+        edited = await visit.post("/tables/undo", table=table_of(visit), change=(await visit.form()).get("change"))
+    except Refused as error:
+        return visit.redirect(table_url(visit, "history"), refusal_notice("Not undone", error))
+    notice = Notice("info", "This draft takes the change back. It counts when it is applied.")
+    return visit.redirect(table_url(visit, "review", draft=edited["draft"]["id"]), notice)
+
+
+PAGES: Final = (
+    Page("GET", "/ui/tables/{name}/edit", show_grid),
+    Page("GET", "/ui/tables/{name}/cells", read_cells),
+    Page("POST", "/ui/tables/{name}/cells", save_cells),
+    Page("POST", "/ui/tables/{name}/upload", upload),
+    Page("POST", "/ui/tables/{name}/add", add_row),
+    Page("POST", "/ui/tables/{name}/undo", undo),
+)

@@ -1,0 +1,146 @@
+"""Finds the held items of this store that lack a row, or that a change of a table alters."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from esb.admin.access.redactor import Received, masking_redactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.failed_deliveries import StoredItem, read_stored, try_stored
+from esb.admin.dry_run.impact import FAILED_STATES
+from esb.admin.dry_run.replan import Replanner, ReplanResult
+from esb.admin.held.dead_letter_commands import MAX_ROWS
+from esb.admin.messages.message_names import name_messages
+from esb.admin.request_parsing import KINDS, BadRequest
+from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
+from esb.admin.store.message_queries import HeldQueue
+from esb.engine.routing.previews import previewing
+from esb.engine.routing.row_use import MissedRow
+from esb.errors import MessageError, NotReady, StoreError
+from esb.features.replay.replay_job import BATCH_ITEMS
+from esb.features.tables import rights
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.requests import MissingRequest
+from esb.features.tables.responses import MissingRow, MissingRows
+from esb.features.tables.table import Table
+from esb.features.tables.trial import running_replanner
+from esb.message.element_text import operand_text
+from esb.message.masking import Mask
+
+T = TypeVar("T")
+MAX_SEARCHED, MAX_EXAMPLES = 200, 5
+"""The held messages of each route and kind that are searched for missing rows, and those that are named for a row."""
+
+
+async def examine_held(
+    control: ControlBus,
+    selections: Sequence[Selection],
+    examine: Callable[[StoredItem], T],
+    limit: int = MAX_ROWS,
+    *,
+    only_messages: bool = False,
+) -> AsyncIterator[tuple[HeldQueue, DeadLetter, T]]:
+    """The held items for which `examine`, which runs in a thread, finds something."""
+    folder, after = control.require_bus().store.folder, (sys.maxsize if only_messages else 0, 0)
+    for kind, selection in ((kind, selection) for kind in KINDS for selection in selections):
+        letters = await control.query(read_dead_letters, kind, selection, limit=limit, after=after)
+        for start in range(0, len(letters), BATCH_ITEMS):
+            rows = [(item.row, item.kind == "message") for item in letters[start : start + BATCH_ITEMS]]
+            items = await control.query(read_stored, folder, rows)
+            results: list[T] = await asyncio.to_thread(list, map(examine, items))
+            for item, found in zip(items, results, strict=True):
+                if found:
+                    yield kind, item.letter, found
+
+
+def of_routes(routes: Collection[str]) -> list[Selection]:
+    return [Selection(route=route) for route in routes]
+
+
+def _plan_message(replanner: Replanner, item: StoredItem) -> ReplanResult | None:
+    if item.sent is None and (item.message.body is not None or item.message.body_file is not None):
+        with suppress(KeyError, OSError, StoreError, NotReady), previewing():
+            return replanner.plan(item.message)
+    return None
+
+
+def _missed_rows(replanner: Replanner, item: StoredItem) -> Sequence[MissedRow]:
+    result = _plan_message(replanner, item)
+    return result.missed_rows if result is not None and result.state in FAILED_STATES else ()
+
+
+def has_its_row_now(table: Table, before: Replanner, after: Replanner, item: StoredItem) -> bool:
+    """Whether a message failed without a row of this table, and passes with the change."""
+    if not any(missed.section == use.place[:2] for missed in _missed_rows(before, item) for use in table.uses):
+        return False
+    result = _plan_message(after, item)
+    return result is not None and result.state not in FAILED_STATES
+
+
+def is_altered(before: Replanner, after: Replanner, item: StoredItem) -> bool:
+    """Whether the change gives an item another outcome. A delivery that was corrected, that is parked or that may have
+    arrived needs an operator."""
+    if item.sent is not None and (item.letter.edited or item.sent.maybe_sent or item.letter.state != "dead"):
+        return False
+    with previewing():
+        old, new = (next(try_stored([item], side, Mask(()))) for side in (before, after))
+    if new.verdict == "passes":
+        return old.verdict == "fails"
+    return new.verdict in ("changes", "elsewhere") and bool(new.outputs) and old.outputs != new.outputs
+
+
+async def list_missing(control: ControlBus, request: MissingRequest) -> MissingRows:
+    """The rows that held messages lack. Their keys are payloads, which the table's editors see in any case."""
+    tables = list((await read_catalog(control)).values())
+    if request.get("table"):
+        tables = [await rights.open_table(control, request, request["table"])]
+    elif not request.get("id"):
+        raise BadRequest("name a table, or the id of a message")
+    may_see = rights.is_responsible if request.get("withhold") else rights.may_read
+    tables = [table for table in tables if table.uses[0].file and may_see(request, table)]
+    selections = of_routes({route for table in tables for route in table.routes})
+    selections = [Selection(ids=(request["id"],))] if request.get("id") and tables else selections
+    rows: dict[str, MissingRow] = {}
+    examine = partial(_missed_rows, running_replanner(control.require_bus()))
+    async for _, letter, missed in examine_held(control, selections, examine, MAX_SEARCHED, only_messages=True):
+        for table, values in _find_values(control, tables, missed[-1]):
+            cells = await _without_hidden(control, letter, values)
+            name = f"{table.name}: {', '.join(cells.values())}"
+            row = rows.setdefault(name, {
+                "name": name, "table": table.name, "cells": cells, "count": 0, "examples": [],
+                "may_edit": rights.may_edit(request, table),
+            })  # fmt: skip
+            row["count"] += 1
+            if row["count"] <= MAX_EXAMPLES:
+                names = await name_messages(control, [letter.id])
+                row["examples"].append({"id": letter.id, "name": names.get(letter.id, "")})
+    return {"missing": list(rows.values())}
+
+
+def _find_values(
+    control: ControlBus, tables: Sequence[Table], missed: MissedRow
+) -> list[tuple[Table, Mapping[str, Any]]]:
+    uses = [(table, use) for table in tables for use in table.uses if use.place[:2] == missed.section]
+    for table, use in uses:
+        if use.kind == "routing":
+            with suppress(MessageError), previewing():
+                key = control.require_bus().services.expression(use.options["on"]).program.evaluate(missed.values)
+                found = {"key": operand_text(key)}
+                if isinstance(found["key"], str):  # no row can match another value
+                    return [(table, found)]
+        elif use.kind != "holidays":
+            return [(table, missed.values)]
+    return []
+
+
+async def _without_hidden(control: ControlBus, letter: DeadLetter, values: Mapping[str, Any]) -> dict[str, str]:
+    journey = await control.past_configs.read_journey(letter.id)
+    body = await control.access.read_shown(journey.body, journey.body_file)
+    redactor = await masking_redactor(control.config, {}).with_message(Received.of(journey, body))
+    texts = {name: str(value) for name, value in values.items() if not isinstance(value, dict | list | None)}
+    return {name: text for name, text in texts.items() if redactor.redact_text(f'"{text}"') == f'"{text}"'}

@@ -1,0 +1,143 @@
+"""The pages that show tables: the list, the rows of one, its downloads, its history, and the messages of a change."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+from urllib.parse import quote
+
+from aiohttp import web
+
+from esb.config.sections.csv_file import MAX_LINES
+from esb.features.page.overview import Paging, parse_paging
+from esb.features.page.rendering import url
+from esb.features.page.visit import Notice, Page, Refused, Visit
+
+ROWS_OF_PAGE: Final = 50
+CHANGES_OF_PAGE: Final = 20
+MAX_SEARCHES: Final = 5
+"""The tables, or causes, whose missing rows a list shows. Each search plans held messages again."""
+
+
+def table_of(visit: Visit) -> str:
+    return visit.request.match_info["name"]
+
+
+def table_url(visit: Visit, *segments: str, **query: object) -> str:
+    """The address of a page of the visited table."""
+    return url("/ui/tables", table_of(visit), *segments, **query)
+
+
+def as_sentences(texts: Sequence[str]) -> str:
+    return " ".join(f"{text[:1].upper()}{text[1:].removesuffix('.')}." for text in texts)
+
+
+def refusal_notice(what: str, error: Refused) -> Notice:
+    """Raises the error again for a person without the right."""
+    if error.status == 403:
+        raise error
+    return Notice("failing", f"{what}: {error}.", detail=error.detail)
+
+
+async def read_rows(visit: Visit, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Any, Paging]:
+    """The rows that the address selects, from the first one of its page. Raises Refused."""
+    query = visit.request.query
+    fields = {"table": table_of(visit), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
+    wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)
+    found = await visit.get("/tables/rows", **fields, offset=wanted.start, limit=limit)
+    paging = parse_paging(str(wanted.number), found["found"], ROWS_OF_PAGE)
+    if paging.number != wanted.number:
+        found = await visit.get("/tables/rows", **fields, offset=paging.start, limit=limit)
+    return found, paging
+
+
+async def read_missing_rows(visit: Visit, **selection: str) -> list[Mapping[str, Any]]:
+    """The rows that held messages lack. A page that offers them is still shown when they cannot be found."""
+    try:
+        return list((await visit.get("/tables/missing", **selection))["missing"])
+    except Refused:
+        return []
+
+
+async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[Mapping[str, Any]]:
+    return [row for name in names[:MAX_SEARCHES] for row in await read_missing_rows(visit, table=name)]
+
+
+async def read_missing_of_causes(visit: Visit, groups: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """All missing rows of the tables in which the examples of these causes lack a row."""
+    examples = [group["example"] for group in groups if not group["target"]][:MAX_SEARCHES]
+    names = {row["table"] for example in examples for row in await read_missing_rows(visit, id=example)}
+    return await _read_missing_of_tables(visit, sorted(names))
+
+
+async def read_tables_of_route(visit: Visit, route: str) -> list[str]:
+    """The names of the route's table files that the person may read; none when they cannot be listed."""
+    try:
+        tables = (await visit.get("/tables"))["tables"]
+    except Refused:
+        return []
+    return [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
+
+
+async def list_tables(visit: Visit) -> web.Response:
+    tables = sorted((await visit.get("/tables"))["tables"], key=lambda item: (not item["drafts"], not item["may_edit"]))
+    wanted = visit.request.query.get("q", "").strip().casefold()
+    found = [item for item in tables if wanted in " ".join([item["name"], *item["routes"]]).casefold()]
+    paging = parse_paging(visit.request.query.get("tables", ""), len(found), ROWS_OF_PAGE)
+    own = [item["name"] for item in found[paging.start : paging.end] if item["may_edit"] and item["kind"] != "holidays"]
+    missing = await _read_missing_of_tables(visit, own)
+    return visit.render("tables/list.html", tables=found, total=len(tables), paging=paging, missing=missing)
+
+
+async def show_table(visit: Visit) -> web.Response:
+    found, paging = await read_rows(visit)
+    missing = await read_missing_rows(visit, table=table_of(visit))
+    return visit.render("tables/rows.html", found=found, table=found["table"], paging=paging, missing=missing)
+
+
+async def download(visit: Visit) -> web.Response:
+    query = visit.request.query
+    wanted = "xlsx" if query.get("format") == "xlsx" else "csv"
+    file = await visit.get("/tables/download", table=table_of(visit), format=wanted, draft=query.get("draft"))
+    disposition = f"attachment; filename*=UTF-8''{quote(file['name'], safe='')}"
+    headers = {"Content-Type": file["media"], "Content-Disposition": disposition}
+    return web.Response(body=base64.b64decode(file["content"]), headers=headers)
+
+
+async def show_history(visit: Visit) -> web.Response:
+    paging = parse_paging(visit.request.query.get("changes", ""), MAX_LINES, CHANGES_OF_PAGE)
+    found = await visit.get("/tables/history", table=table_of(visit), limit=paging.end + 1)
+    return visit.render("tables/history.html", **found, paging=paging)
+
+
+async def show_affected(visit: Visit) -> web.Response:
+    """Without `change` the last one is meant."""
+    found = await visit.get("/tables/history", table=table_of(visit), limit=1)
+    if not found["history"]:
+        return visit.redirect(table_url(visit, "history"))
+    change = visit.request.query.get("change") or found["history"][0]["id"]
+    affected = await visit.get("/tables/affected", table=table_of(visit), change=change)
+    return visit.render("tables/affected.html", table=found["table"], change=change, affected=affected)
+
+
+async def finish_change(visit: Visit) -> web.Response:
+    """Updates the waiting deliveries, or replays the held messages, that a change alters."""
+    form = await visit.form()
+    path, change = "/tables/replay" if "replay" in form else "/tables/update", form.get("change", "")
+    try:
+        done = await visit.post(path, table=table_of(visit), change=change, reason=form.get("reason"))
+        notice = Notice("ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left.")
+    except Refused as error:
+        notice = refusal_notice("Nothing was done", error)
+    return visit.redirect(table_url(visit, "messages", change=change), notice)
+
+
+PAGES: Final = (
+    Page("GET", "/ui/tables", list_tables),
+    Page("GET", "/ui/tables/{name}", show_table),
+    Page("GET", "/ui/tables/{name}/download", download),
+    Page("GET", "/ui/tables/{name}/history", show_history),
+    Page("GET", "/ui/tables/{name}/messages", show_affected),
+    Page("POST", "/ui/tables/{name}/messages", finish_change),
+)

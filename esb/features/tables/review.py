@@ -1,0 +1,149 @@
+"""The review of a draft: its changed cells, errors and conflicts, and its effect on the last messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from esb.admin.changes.config_plan import DEFAULT_LAST, MAX_SHOWN, count_waiting, describe_impact, impact_json
+from esb.admin.changes.impact_view import DifferenceGroupJson, hide_in_impact
+from esb.admin.control_bus import ControlBus
+from esb.admin.dry_run.impact import ImpactComparison, compare_newest
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.messages.message_names import name_messages
+from esb.admin.request_parsing import BadRequest, parse_limit
+from esb.admin.store_access import open_read_access
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import ConfigError, DecodeError, Problem, counted
+from esb.features.tables.aftermath import targets_of
+from esb.features.tables.catalog import with_feeding_routes
+from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.conflicts import find_conflicts
+from esb.features.tables.differences import compare_rows
+from esb.features.tables.draft import draft_json, open_draft, read_rows
+from esb.features.tables.requests import ReviewRequest
+from esb.features.tables.responses import CellProblem, Review
+from esb.features.tables.table import Row, Table, is_blank
+from esb.features.tables.trial import open_version, running_replanner
+from esb.features.tables.views import describe_tables
+
+MAX_NAMED: Final = 20
+"""Messages that are named for each effect."""
+
+
+async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
+    """Nothing is changed."""
+    if not 1 <= request.get("last", DEFAULT_LAST) <= 10_000:
+        raise BadRequest("last must be 1 to 10000")
+    table, draft = await open_draft(control, request, request["draft"])
+    content = await read_rows(control, table, draft)
+    changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
+    review: Review = {
+        "table": (await describe_tables(control, request, [table]))[0], "draft": draft_json(request, table, draft),
+        "columns": table.columns, "changes": changes[: parse_limit(request, 500)],
+        "errors": await asyncio.to_thread(check_cells, table, content.rows), "warnings": [],
+        "conflicts": await find_conflicts(control, table, draft, content),
+        "summary": [], "effects": [], "impact": None, "waiting": [], "can_apply": False,
+    }  # fmt: skip
+    if 2 * (removed := draft.counts["removed"]) > len(content.base):
+        review["warnings"].append(_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
+    if not changes and draft.replaces_file:
+        review["warnings"].append(_of_table(table, "the running rows stay, and replace the other rows in the file"))
+    if not (changes or draft.replaces_file) or review["errors"] or any(item["blocks"] for item in review["conflicts"]):
+        return review
+    try:
+        data = await asyncio.to_thread(table.write, content.rows)
+    except DecodeError as error:
+        return {**review, "errors": [_of_table(table, str(error))]}
+    try:
+        async with open_version(control.require_bus(), table, data) as (changed, warnings):
+            await _add_effects(control, request, table, changed, review)
+    except ConfigError as error:
+        return {**review, "errors": await asyncio.to_thread(list, _at_cells(table, content.rows, data, error.problems))}
+    review["warnings"].extend(await asyncio.to_thread(list, _at_cells(table, content.rows, data, warnings)))
+    return {**review, "can_apply": not table.read_only}
+
+
+def _of_table(table: Table, text: str) -> CellProblem:
+    return {"table": table.name, "row": 0, "number": 0, "column": "", "text": text}
+
+
+def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence[Problem]) -> Iterator[CellProblem]:
+    """The loader's problems at their cells. Warnings about other files are left out."""
+    if not problems:
+        return
+    file, filled = table.read(data), [(id, number) for number, (id, cells) in enumerate(rows, 1) if not is_blank(cells)]
+    by_line = {record.line: (record, *row) for record, row in zip(file.rows, filled, strict=False)}
+    for problem in problems[:100]:
+        found = _of_table(table, "; ".join(filter(None, (problem.message, problem.hint))))
+        is_own = Path(problem.file or "").name == table.name
+        if is_own and problem.line in by_line:
+            record, id, number = by_line[problem.line]
+            columns = {file.position_of(record, at)[1]: name for at, name in enumerate(table.columns)}
+            yield {**found, "row": id, "number": number, "column": columns.get(problem.column or 0, table.columns[0])}
+        elif is_own or problem.severity == "error":
+            yield found
+
+
+async def _add_effects(
+    control: ControlBus, request: ReviewRequest, table: Table, changed: Replanner, review: Review
+) -> None:
+    if table.kind == "holidays" and table.name not in table.config.holiday_files:
+        review["summary"] = ["closed days change when messages are sent, not their content"]
+        return
+    bus = control.require_bus()
+    stores = list(find_stores(bus.cluster.workers.folder).values())
+    comparison = ImpactComparison(running_replanner(bus), changed, MAX_NAMED)
+    routes = await asyncio.to_thread(with_feeding_routes, bus.config, table.routes)
+    impact = impact_json(
+        await asyncio.to_thread(compare_newest, comparison, stores, request.get("last", DEFAULT_LAST), routes)
+    )
+    review["impact"] = impact = hide_in_impact(impact) if request.get("withhold") else impact
+    review["summary"] = list(describe_impact(impact))
+    if bus.cluster.node.is_clustered:
+        review["summary"].append("messages that other machines have accepted were not tested")
+    groups, names = sorted(impact["groups"], key=lambda group: -group["count"])[:MAX_SHOWN], dict[str, str]()
+    for store in stores:
+        with open_read_access(store) as access:
+            ids = [id for group in groups for id in group["examples"]]
+            names |= await name_messages(ControlBus(bus.config, access, None), ids)
+    tested = f"of the last {counted(impact['looked'], 'message')}"
+    review["effects"] = [
+        {
+            "text": f"{group['count']} {tested} would {_describe_effect(group)}"
+            + f" (route {group['route']})" * (len(routes) > 1),
+            "kind": group["kind"],
+            "count": group["count"],
+            "details": list(group["details"]),
+            "messages": [{"id": id, "name": names.get(id, "")} for id in group["examples"]],
+        }
+        for group in groups
+    ]
+    waiting, targets = await asyncio.to_thread(count_waiting, stores), await asyncio.to_thread(targets_of, table)
+    review["waiting"] = [{"target": name, "waiting": waiting[name]} for name in targets if waiting.get(name)]
+
+
+def _describe_destination(text: str, go: str = "go", be: str = "be") -> str:
+    """Puts a verb before "to erp", or before a state and its reason."""
+    state, _, reason = text.partition(" ")
+    return f"{go} {text}" if state == "to" else f"{be} {state}" + f" ({reason})" * bool(reason)
+
+
+def _describe_effect(group: DifferenceGroupJson) -> str:
+    what = group["what"]
+    after, _, before = what.partition(", was ")
+    match group["kind"]:
+        case "elsewhere" if after.startswith("to ") and before.startswith("to "):
+            return f"go {after}, not {before}"
+        case "elsewhere":
+            return f"{_describe_destination(after)} instead of {_describe_destination(before, 'going', 'being')}"
+        case "body":
+            return f"go {what} with other content"
+        case "fails":
+            return f"fail: {what}"
+        case "passes":
+            return f"no longer fail, and {_describe_destination(after)}"
+        case "otherwise":
+            return f"differ in this: {what}"

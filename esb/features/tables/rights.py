@@ -1,0 +1,74 @@
+"""The rights to read, edit and approve a table."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import Forbidden, check_name
+from esb.admin.request_types import OnBehalf
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.table import Table
+from esb.message.masking import Mask
+
+
+def actor_of(caller: OnBehalf) -> str:
+    return caller.get("user") or caller.get("actor") or "admin key"
+
+
+def _is_admin(caller: OnBehalf) -> bool:
+    return not caller.get("user") or caller.get("user_role") == "admin"
+
+
+def is_responsible(caller: OnBehalf, table: Table) -> bool:
+    return _is_admin(caller) or caller.get("user") in (*table.editors, *table.approvers)
+
+
+def may_list(caller: OnBehalf, table: Table) -> bool:
+    return caller.get("user_role") != "editor" or is_responsible(caller, table)
+
+
+def may_read(caller: OnBehalf, table: Table) -> bool:
+    """A table with hidden values is only for those who are responsible for it."""
+    if is_responsible(caller, table):
+        return True
+    mask = Mask(table.config.hidden_fields)
+    compared = [
+        text for use in table.uses for text in (use.options.get("on", ""), *use.options.get("when", {}).values())
+    ]
+    if not table.uses[0].file:
+        compared += [cells[table.columns.index("when")] for _, cells in table.rows]
+    return may_list(caller, table) and not any([*map(mask.hides, table.columns), *map(mask.hidden_field_in, compared)])
+
+
+def may_edit(caller: OnBehalf, table: Table) -> bool:
+    return not table.read_only and (_is_admin(caller) or caller.get("user") in table.editors)
+
+
+def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -> bool:
+    """The owner of the socket states a name without proof, which is not enough where changes need signatures."""
+    is_proven = bool(caller.get("user")) or not table.config.bus.approve
+    return is_proven and actor_of(caller) in table.approvers and actor_of(caller) not in authors
+
+
+def require_editor(caller: OnBehalf, table: Table) -> None:
+    if not may_edit(caller, table):
+        why = table.read_only or f"{actor_of(caller)} is not among its editors"
+        raise Forbidden(f"{table.name} cannot be edited: {why}")
+
+
+def require_responsible(caller: OnBehalf, table: Table) -> None:
+    if not is_responsible(caller, table):
+        raise Forbidden(f"{actor_of(caller)} is neither an editor nor an approver of {table.name}")
+
+
+async def open_table(control: ControlBus, caller: OnBehalf, name: str) -> Table:
+    """A table that the caller may read, also by its name without the ending. Raises UnknownName and Forbidden."""
+    tables = await read_catalog(control)
+    if name not in tables:
+        known = [item.name for item in tables.values() if may_list(caller, item)]
+        similar = [item for item in known if item.partition(".")[0] == name]
+        name = similar[0] if len(similar) == 1 else check_name("table", name, known)
+    if not may_read(caller, tables[name]):
+        require_responsible(caller, tables[name])
+    return tables[name]

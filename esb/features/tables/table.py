@@ -1,0 +1,145 @@
+"""One table of a configuration with its rows, whatever its kind. Functions that read or write rows block."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Final
+
+from esb.config.model import CaseSpec, Config
+from esb.config.policies.opening_hours import split_closed_days
+from esb.config.sections.case_file import COLUMNS
+from esb.config.sections.csv_file import CsvFile, FileForm
+from esb.config.sections.table_uses import TableUse
+from esb.config.stored_tables import version_of
+from esb.features.tables.files.reading import read_table
+from esb.features.tables.files.rewriting import quote_cell, rewrite_table
+from esb.features.tables.row_uses import KEY_SEPARATOR
+from esb.message.config_format import ConfigFormat
+from esb.message.value_rules import key_of
+
+Cells = list[str]
+Row = tuple[int, Cells]
+"""The id of a row, and its cells."""
+_CASE_COLUMNS: Final = ["name", "when", "to", "outcome", "note"]
+_BOM: Final = codecs.BOM_UTF8
+
+
+def key_columns(use: TableUse) -> list[str]:
+    """The columns by which a row is found."""
+    match use.kind:
+        case "lookup":
+            key = use.options["key"]
+            return [key] if isinstance(key, str) else list(key)
+        case "decision":
+            return list(use.options["when"])
+        case "holidays":
+            return ["days"]
+        case "routing":
+            return ["key" if use.file else "name"]
+
+
+class Table:
+    """`uses` are the places that name it; the first one says how `content` is read."""
+
+    def __init__(self, config: Config, uses: Sequence[TableUse], content: bytes, routes: Sequence[str]) -> None:
+        self.config = config
+        self.uses = uses
+        self.content = content
+        self.routes = routes
+        self.name, self.kind = uses[0].name, uses[0].kind
+        self.version = version_of(content)
+        self.editors = sorted({name for use in uses for name in use.options.get("editors", ())})
+        self.approvers = sorted({name for use in uses for name in use.options.get("approvers", ())})
+        self.file = self.read(content)
+        self.columns = list(self.file.columns)
+        self.rows = number_rows(self.file)
+        self._has_keys_by_value = ConfigFormat(config.format).applies("keys of tables")
+        self.key = [self.columns.index(name) for name in key_columns(uses[0])]
+
+    @property
+    def read_only(self) -> str:
+        """The reason why nobody can edit the table; "" when there is none."""
+        if not self.uses[0].file:
+            return "its rows are written in the text of the configuration"
+        if self.uses[0].options.get("sql"):
+            return "its rows come from a database"
+        if self.config.bus.approve and not self.approvers:
+            return "changes of this bus need signatures, and the table names no approvers"
+        return ""
+
+    @cached_property
+    def search_texts(self) -> list[str]:
+        return search_texts(self.rows)
+
+    def read(self, content: bytes) -> CsvFile:
+        """Reads any version of the table's file. Raises DecodeError."""
+        use = self.uses[0]
+        if not use.file:
+            return self._as_file([_CASE_COLUMNS, *map(_case_cells, self.config.routes[str(use.place[1])].cases)])
+        if use.kind == "holidays":
+            lines = content.removeprefix(_BOM).splitlines()
+            return self._as_file([["days", "remark"], *(_holiday_cells(line) for line in lines if line.strip())])
+        if use.options.get("sql") and use.place[1] not in self.config.lookups:
+            return self._as_file([key_columns(use)])
+        form = FileForm(**{name: use.options[name] for name in FileForm.__struct_fields__ if name in use.options})
+        wanted = COLUMNS if use.kind == "routing" else key_columns(use)
+        return read_table(use.file, content, form, use.options.get("decimal", ""), wanted)
+
+    def _as_file(self, rows: Sequence[Sequence[str]]) -> CsvFile:
+        text = "".join(",".join(quote_cell(cell, ",") for cell in row) + "\n" for row in rows)
+        return read_table(self.name, text.replace("\0", "").encode(), FileForm(delimiter=","))
+
+    def write(self, rows: Sequence[Row]) -> bytes:
+        """The table's file with these rows. Raises DecodeError."""
+        if self.kind != "holidays":
+            return rewrite_table(self.file, [cells for _, cells in rows])
+        newline, known, gap = b"\r\n" if b"\r\n" in self.content else b"\n", {}, b""
+        for line in self.content.removeprefix(_BOM).splitlines():
+            if line.strip():
+                known[_holiday_cells(line)] = gap + line
+            gap = b"" if line.strip() else gap + line + newline
+        lines = [known.get((days, remark), f"{days} {remark}".strip().encode()) for _, (days, remark) in rows]
+        return (_BOM if self.content.startswith(_BOM) else b"") + b"".join(line + newline for line in lines if line)
+
+    def key_of(self, cells: Cells) -> tuple[str, ...]:
+        return tuple([cells[at].strip() for at in self.key])
+
+    def key_by_value(self, cells: Cells) -> tuple[str, ...]:
+        """The key that the other spellings of the row's key share in format 2: `100.0` is `100`."""
+        key = self.key_of(cells)
+        return tuple([key_of(cell, self.file.mark_of_keys) for cell in key]) if self._has_keys_by_value else key
+
+    def label(self, cells: Cells) -> str:
+        return ", ".join(self.key_of(cells))
+
+    def use_key(self, use: TableUse, cells: Cells) -> str:
+        """The key under which the uses of a row are counted."""
+        row = {name: cell.strip() for name, cell in zip(self.columns, cells, strict=True)}
+        if use.kind == "routing":
+            return row.get("name") or row.get("key", "")
+        if use.kind == "decision":
+            return str(use.options.get("delimiter") or ",").join(cells)
+        return KEY_SEPARATOR.join(row.get(name, "") for name in key_columns(use))
+
+
+def number_rows(file: CsvFile) -> list[Row]:
+    return [(number, record.cells) for number, record in enumerate(file.rows, 1)]
+
+
+def search_texts(rows: Sequence[Row]) -> list[str]:
+    return ["\n".join(cells).casefold() for _, cells in rows]
+
+
+def is_blank(cells: Cells) -> bool:
+    return not "".join(cells).strip()
+
+
+def _holiday_cells(line: bytes) -> tuple[str, str]:
+    return split_closed_days(line.decode("utf-8", "replace"))
+
+
+def _case_cells(case: CaseSpec) -> Cells:
+    outcome = "" if case.outcome is None else f"{case.outcome.kind}: {case.outcome.reason}"
+    return [case.name, case.when or "otherwise", " ".join(to.name for to in case.to), outcome, case.note]

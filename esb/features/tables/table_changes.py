@@ -1,0 +1,259 @@
+"""Changes one table of the running configuration, whatever else has changed on disk.
+
+The rename of the file decides: the store has the change as pending before it, and as done after it. `recover` completes
+a pending change whose file was written, and drops any other."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import fcntl
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+from uuid import uuid4
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.admin.changes.applying import set_files_notice, with_open_admin
+from esb.admin.store import config_history
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config import locations
+from esb.config.durable_write import write_whole
+from esb.config.loader import load_with_warnings
+from esb.config.model import Config
+from esb.config.sections.config_files import compute_hashes
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.stored_tables import (
+    STORED_FOLDER,
+    StoredTable,
+    read_all_stored,
+    read_stored_tables,
+    stored_path,
+    version_of,
+)
+from esb.engine.bus import Bus
+from esb.engine.gc_tuning import building_config
+from esb.engine.reload import switch_config
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import ConfigError, EsbError, Problem, StoreError
+from esb.features.canary.canary_control import stay_undone
+from esb.features.tables import table_history
+from esb.features.tables.table_history import TableChange, unpack_contents
+
+MAX_SNAPSHOTS: Final = 10
+_READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
+"""EBUSY is the error of a rename onto a file that is mounted by itself."""
+
+
+class TableConflict(EsbError):
+    """The table, its file or its draft has changed meanwhile."""
+
+    code = "C940"
+
+
+async def read_definition(bus: Bus, config: Config) -> bytes:
+    definition = await bus.store.definition(config.hash)
+    if definition is None:
+        raise StoreError("the store lacks the running configuration; restart the bus")
+    return definition
+
+
+async def read_running(bus: Bus, name: str) -> bytes:
+    """The file of a table as the running configuration has it."""
+    files = await asyncio.to_thread(locations.decode_companion_files, await read_definition(bus, bus.config))
+    return files.get(f"{LOOKUPS_FOLDER}/{name}", b"")
+
+
+def read_disk(config: Config, name: str) -> bytes:
+    """The file of a table as a start would read it; empty when it is missing."""
+    file = f"{LOOKUPS_FOLDER}/{name}"
+    stored = read_stored_tables(config.folder, locations.bus_data_folder(config.data_folder))
+    if file in stored:
+        return stored[file]
+    return (config.folder / file).read_bytes() if (config.folder / file).is_file() else b""
+
+
+async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tuple[Config, list[Problem]]:
+    """The running configuration with another content of one table, and its warnings. It needs `folder` for as long as
+    it is used. Raises ConfigError."""
+    running, registry = bus.config, bus.registry
+
+    def load(definition: bytes) -> tuple[Config, list[Problem]]:
+        texts = locations.restore_config(definition, folder).texts
+        if compute_hashes(running.file, folder, texts, registry)[0] != running.hash:
+            raise ConfigError("files beside an included file have changed on disk; an admin must apply them first")
+        (folder / LOOKUPS_FOLDER / name).write_bytes(content)
+        return load_with_warnings(running.file, registry, texts, folder)
+
+    config, problems = await asyncio.to_thread(load, await read_definition(bus, running))
+    return with_open_admin(running, bus.adapt_config(config)), problems
+
+
+async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
+    """Runs, writes and records a change. The caller holds `bus.table_lock`. Raises TableConflict, ConfigError and
+    StoreError."""
+    running, (_, content) = bus.config, await asyncio.to_thread(unpack_contents, contents)
+    version = version_of(await read_running(bus, change.name))
+    if version not in (change.before, change.after):
+        raise TableConflict(f"{change.name} was changed meanwhile; review the draft again")
+    if version == change.after:
+        async with bus.change_lock:
+            return await _commit(bus, running, running, change, contents)
+    folder, trial = running.data_folder / "tables" / f"{uuid4().hex}-edited", bus.canary.trial
+    try:
+        with building_config():  # not for a review, whose garbage would stay for ever
+            config, _ = await load_changed(bus, change.name, content, folder)
+        commit = partial(_commit, bus, running, config, change, contents)
+        await switch_config(bus, config, bus.registry, with_canary=False, commit=commit)
+        if trial is not None and trial.state == "undone" and bus.canary.trial is None:
+            bus.canary.trial = trial
+    finally:
+        await asyncio.to_thread(_prune_snapshots, folder, is_used=bus.config.snapshot_folder == folder)
+
+
+def _prune_snapshots(newest: Path, *, is_used: bool) -> None:
+    older = sorted(set(newest.parent.glob("*-edited")) - {newest}, key=lambda path: path.stat().st_mtime)
+    for folder in older[:-MAX_SNAPSHOTS] if is_used else [newest]:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+async def _commit(bus: Bus, running: Config, config: Config, change: TableChange, contents: bytes) -> None:
+    if bus.config is not running:
+        raise TableConflict("the configuration was changed at the same time; try again")
+    if config is not running and bus.canary.is_running:
+        raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
+    notice = await asyncio.to_thread(bus.files_notice.text_for, config.file)
+    await bus.store.write(partial(table_history.save_change, change=change, content=contents, pending=True))
+    try:
+        change = replace(change, replaces=await asyncio.to_thread(write_table, config, change, contents))
+    except OSError as error:
+        raise StoreError(f"{change.name} cannot be saved: {error}") from error
+    try:
+        await asyncio.to_thread(_save_for_start, bus, config)
+    except OSError as error:
+        raise StoreError(f"{change.name} is written, and counts as soon as this error ends: {error}") from error
+    plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
+    why = f"{change.name}: {change.reason}" + (f" (approved by {change.approver})" if change.approver else "")
+    action = OperatorAction(what=config_history.TABLE_CHANGE, actor=", ".join(change.authors), why=why)
+
+    def record(transaction: Transaction) -> None:
+        table_history.save_change(transaction, change, contents)
+        if config is not running:
+            config_history.save_change(transaction, plan, action, moved)
+
+    await stay_undone(bus, config)
+    await bus.store.write(record)
+    if notice and not await asyncio.to_thread(locations.differs_from_disk, config, bus.registry):
+        notice = ""
+        await asyncio.to_thread(locations.accept_files, config)
+    await asyncio.to_thread(set_files_notice, bus, notice)
+
+
+def _save_for_start(bus: Bus, config: Config) -> None:
+    workers = bus.cluster.workers
+    if config is not bus.config:
+        locations.save_last_good(config)
+        if workers.own_folder is not None and workers.number == 1:
+            locations.copy_worker_snapshot(workers.folder, workers.own_folder)
+
+
+def write_table(config: Config, change: TableChange, contents: bytes) -> list[str]:
+    """Writes the file, or else a stored table and returns the versions that it replaces. Raises TableConflict when the
+    file has another change, and OSError."""
+    data, path = locations.bus_data_folder(config.data_folder), config.folder / LOOKUPS_FOLDER / change.name
+    stored, content = stored_path(data, change.name), unpack_contents(contents)[1]
+    with _locking(data):
+        locations.extend_rejection(config, {path: content})
+        earlier = read_all_stored(data).get(change.name, StoredTable([], b""))
+        found = version_of(read_disk(config, change.name))
+        if found not in (change.before, change.disk, change.after):
+            raise TableConflict(f"the file {change.name} was changed on disk meanwhile; review the draft again")
+        try:
+            if path.read_bytes() != content:
+                write_whole(path.resolve(), content)
+        except OSError as error:
+            if error.errno not in _READ_ONLY:
+                raise
+            replaces = list(dict.fromkeys([*earlier.replaces, found]))
+            stored.parent.mkdir(exist_ok=True)
+            write_whole(stored, msgspec.msgpack.encode(StoredTable(replaces, content)))
+            return replaces
+        stored.unlink(missing_ok=True)
+        return []
+
+
+@contextmanager
+def _locking(data: Path) -> Iterator[None]:
+    """The workers of a machine write the same file."""
+    with (data / "tables.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+async def recover(bus: Bus) -> list[TableChange]:
+    """Completes or drops the changes that were interrupted, and returns the completed ones. The caller holds
+    `bus.table_lock`."""
+    completed = []
+    for change in await bus.store.query(table_history.read_pending):
+        contents = await bus.store.query(table_history.read_content, change.name, change.id)
+        if contents and version_of(await asyncio.to_thread(read_disk, bus.config, change.name)) == change.after:
+            await apply_change(bus, change, contents)
+            completed.append(change)
+        else:
+            await bus.store.write(partial(table_history.delete_pending, id=change.id))
+    return completed
+
+
+async def check_stored(bus: Bus) -> None:
+    """Forgets a stored table once its file has the same content, and reports one that another file has displaced. The
+    caller holds `bus.table_lock`."""
+    for name, change in (await bus.store.query(table_history.read_newest)).items():
+        path, trouble = bus.config.folder / LOOKUPS_FOLDER / name, ""
+        if change.replaces and path.is_file():
+            version = version_of(await asyncio.to_thread(path.read_bytes))
+            if version == change.after:
+                await asyncio.to_thread(_forget_stored, bus.cluster.workers.folder, change)
+                contents = await bus.store.query(table_history.read_content, name, change.id)
+                exported = replace(change, replaces=[])
+                await bus.store.write(partial(table_history.save_change, change=exported, content=contents))
+            elif version not in change.replaces:
+                trouble = f"{name} was replaced on disk before its last change was exported: see the table's history"
+        report_trouble(bus, f"file.{name}", trouble)
+
+
+def _forget_stored(data: Path, change: TableChange) -> None:
+    with _locking(data):
+        stored = read_all_stored(data).get(change.name)
+        if stored is not None and version_of(stored.content) == change.after:
+            stored_path(data, change.name).unlink()
+
+
+def restore_stored(data: Path) -> None:
+    """Writes the stored tables that only the store has, as after the restore of a backup. Runs before a start."""
+    with suppress(StoreError, OSError):  # the start reports them
+        if not (data / STORED_FOLDER).exists() and (stores := find_stores(data)):
+            _restore_from(stores.get(1) or stores[min(stores)], data)
+
+
+def _restore_from(store: Path, data: Path) -> None:
+    with open_reader(store) as reader:
+        for name, change in reader.query(table_history.read_newest).items():
+            path = stored_path(data, name)
+            if change.replaces and (contents := reader.query(table_history.read_content, name, change.id)):
+                path.parent.mkdir(exist_ok=True)
+                write_whole(path, msgspec.msgpack.encode(StoredTable(change.replaces, unpack_contents(contents)[1])))
+
+
+def report_trouble(bus: Bus, subject: str, text: str) -> None:
+    """Shows a problem in the status; an empty text ends it."""
+    if text:
+        bus.services.health(f"table.{subject}", "degraded", text)
+    else:
+        bus.services.healths.pop(f"table.{subject}", None)

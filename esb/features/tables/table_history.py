@@ -1,0 +1,110 @@
+"""The changes of tables, and the use of their rows."""
+
+from __future__ import annotations
+
+import sqlite3
+import zlib
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.transaction import Transaction
+
+MAX_CHANGES, MAX_CONTENTS = 1000, 50
+"""The changes of one table that are retained, and those among them that can be undone."""
+MAX_USED_ROWS: Final = 500_000
+_OLDER: Final = "id IN (SELECT id FROM table_change WHERE name = ? ORDER BY at DESC LIMIT -1 OFFSET ?)"
+
+
+class TableChange(Struct, frozen=True, kw_only=True):
+    """One change, with the same id and time in each store. `before`, `after` and `disk` are versions of the file;
+    `disk` is the one that may be overwritten. `summary` is JSON for the history. With `replaces` the file could not be
+    written: these are the versions of it that the change replaces."""
+
+    id: str
+    name: str
+    at: float
+    before: str
+    after: str
+    disk: str
+    authors: list[str]
+    approver: str = ""
+    reason: str = ""
+    undoes: str = ""
+    update: bool = False
+    summary: bytes = b""
+    replaces: list[str] = []
+
+
+def pack_contents(before: bytes, after: bytes) -> bytes:
+    return zlib.compress(msgspec.msgpack.encode((before, after)), 3)
+
+
+def unpack_contents(content: bytes) -> tuple[bytes, bytes]:
+    return msgspec.msgpack.decode(zlib.decompress(content), type=tuple[bytes, bytes])
+
+
+def save_change(transaction: Transaction, change: TableChange, content: bytes | None, *, pending: bool = False) -> None:
+    """Saves a change. One that is not pending ends the draft with its id."""
+    values = change.id, change.name, change.at, pending, msgspec.msgpack.encode(change), content
+    transaction.db.execute("INSERT OR REPLACE INTO table_change VALUES (?, ?, ?, ?, ?, ?)", values)
+    if not pending:
+        transaction.db.execute("DELETE FROM draft WHERE id = ?", (change.id,))
+        transaction.db.execute(f"DELETE FROM table_change WHERE {_OLDER}", (change.name, MAX_CHANGES))
+        prune = f"UPDATE table_change SET content = NULL WHERE content IS NOT NULL AND {_OLDER}"
+        transaction.db.execute(prune, (change.name, MAX_CONTENTS))
+
+
+def delete_pending(transaction: Transaction, id: str) -> None:
+    transaction.db.execute("DELETE FROM table_change WHERE id = ? AND pending", (id,))
+
+
+def _decode(rows: sqlite3.Cursor) -> list[TableChange]:
+    return [msgspec.msgpack.decode(row[0], type=TableChange) for row in rows]
+
+
+def read_pending(db: sqlite3.Connection) -> list[TableChange]:
+    return _decode(db.execute("SELECT about FROM table_change WHERE pending ORDER BY at"))
+
+
+def read_changes(db: sqlite3.Connection, name: str, limit: int = MAX_CHANGES, after: float = 0.0) -> list[TableChange]:
+    """The changes of a table, the newest first."""
+    query = "SELECT about FROM table_change WHERE name = ? AND at > ? AND NOT pending ORDER BY at DESC LIMIT ?"
+    return _decode(db.execute(query, (name, after, limit)))
+
+
+def read_newest(db: sqlite3.Connection) -> dict[str, TableChange]:
+    """The last change of each table."""
+    rows = db.execute("SELECT about, max(at) FROM table_change WHERE NOT pending GROUP BY name")
+    return {change.name: change for change in _decode(rows)}
+
+
+def read_content(db: sqlite3.Connection, name: str, id: str) -> bytes | None:
+    row = db.execute("SELECT content FROM table_change WHERE name = ? AND id = ?", (name, id)).fetchone()
+    return None if row is None else row[0]
+
+
+def add_uses(transaction: Transaction, uses: Mapping[tuple[str, str], int]) -> None:
+    """Adds uses by table and key."""
+    transaction.db.executemany(
+        "INSERT INTO row_use VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n, last = excluded.last",
+        [(*key, count, transaction.now) for key, count in uses.items()],
+    )
+
+
+def prune_uses(transaction: Transaction) -> None:
+    """Deletes the counts of the rows that were not used for the longest time."""
+    (count,) = transaction.db.execute("SELECT count(*) FROM row_use").fetchone()
+    if count > MAX_USED_ROWS:
+        oldest = "SELECT name, key FROM row_use ORDER BY last LIMIT ?"
+        transaction.db.execute(f"DELETE FROM row_use WHERE (name, key) IN ({oldest})", (count - MAX_USED_ROWS,))
+
+
+def read_uses(db: sqlite3.Connection, name: str, keys: Sequence[str]) -> dict[str, tuple[int, float]]:
+    """The count and the last time of these rows."""
+    query = "SELECT key, n, last FROM row_use WHERE name = ? AND key IN (SELECT value FROM json_each(?))"
+    listed = msgspec.json.encode([index_of(db, key) for key in keys]).decode()
+    return {key: (n, last) for key, n, last in db.execute(query, (name, listed))}

@@ -1,0 +1,87 @@
+"""The regular work for tables: interrupted changes, changes of other members, and drafts whose time has come."""
+
+from __future__ import annotations
+
+import logging
+from itertools import count
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.config.sections.table_uses import find_table_uses
+from esb.errors import EsbError, Refusal, describe
+from esb.features.tables.aftermath import finish_change
+from esb.features.tables.applying import apply_draft
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.conflicts import describe_overtaken
+from esb.features.tables.draft import Draft, read_drafts, save_draft
+from esb.features.tables.editing import read_contents
+from esb.features.tables.exchange import exchange
+from esb.features.tables.table_changes import check_stored, recover, report_trouble
+from esb.features.tables.trial import open_version
+
+log = logging.getLogger("esb.config")
+
+CHECK_INTERVAL_S: Final = 1.0
+EXCHANGE_EVERY: Final = 10
+"""Checks between two exchanges with the other members."""
+
+
+async def keep_tables(control: ControlBus) -> None:
+    """Runs until cancelled. No failure ends the bus."""
+    bus = control.require_bus()
+    for number in count():
+        try:
+            if bus.accepting and any(use.file for use in find_table_uses(bus.config)):
+                await check_tables(control, is_thorough=number % EXCHANGE_EVERY == 0)
+            report_trouble(bus, "changes", "")
+        except Exception as error:
+            report_trouble(bus, "changes", f"changes of tables are held up: {describe(error)}")
+        await bus.clock.sleep(CHECK_INTERVAL_S)
+
+
+async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None:
+    bus = control.require_bus()
+    async with bus.table_lock:
+        completed = await recover(bus)
+        if is_thorough:
+            await check_stored(bus)
+    for change in completed:
+        table = (await read_catalog(control))[change.name]
+        async with open_version(bus, table, (await read_contents(control, table, change.id))[0]) as (before, _):
+            _log_outcome(change.name, *await finish_change(control, change, before))
+    if is_thorough:
+        await exchange(control)
+    if bus.cluster.workers.own_folder is None or bus.cluster.workers.number == 1:  # it has taken over all drafts
+        await _check_drafts(control)
+
+
+async def _check_drafts(control: ControlBus) -> None:
+    bus, drafts = control.require_bus(), await read_drafts(control)
+    for draft in sorted(drafts, key=lambda draft: draft.at or 0):
+        if draft.state == "scheduled" and (draft.at or 0) <= bus.clock.now():
+            await _apply_due(control, draft)
+    late = [
+        f"draft {draft.id} of {draft.table} {draft.note if draft.has_failed else 'was not approved before its time'}"
+        for draft in (await read_drafts(control) if drafts else ())
+        if draft.has_failed or (draft.state == "submitted" and draft.at is not None and draft.at <= bus.clock.now())
+        if any(use.name == draft.table for use in find_table_uses(bus.config))
+    ]
+    report_trouble(bus, "drafts", "; ".join([*late, *(await describe_overtaken(control) if drafts else ())]))
+
+
+async def _apply_due(control: ControlBus, draft: Draft) -> None:
+    try:
+        outcome = await apply_draft(control, draft)
+    except Refusal:
+        raise  # it is tried again
+    except EsbError as error:
+        log.error("draft %s of %s was not applied at its time: %s", draft.id, draft.table, error.code)
+        await save_draft(control, replace(draft.reopened(f"was not applied at its time: {error}"), has_failed=True))
+    else:
+        _log_outcome(draft.table, outcome["notes"], outcome["warnings"])
+
+
+def _log_outcome(table: str, notes: list[str], warnings: list[str]) -> None:
+    log.log(logging.WARNING if warnings else logging.INFO, "%s", "; ".join([f"{table} is applied", *notes, *warnings]))

@@ -1,0 +1,152 @@
+"""Endpoints that show tables: the list, rows with their use, downloads and the history."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TypedDict
+
+import msgspec
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.request_parsing import BadRequest, parse_limit
+from esb.admin.request_types import OnBehalf
+from esb.admin.serializers import format_time
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.features.tables import rights, table_history
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.cell_checks import describe_columns
+from esb.features.tables.differences import changed_cells
+from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
+from esb.features.tables.files.downloads import MEDIA_TYPES, write_download
+from esb.features.tables.members import ask_members
+from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
+from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
+from esb.features.tables.table import Table
+
+
+class RowUse(TypedDict):
+    used: int
+    last: str
+
+
+class RowUses(TypedDict):
+    uses: dict[str, RowUse]
+
+
+async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequence[Table]) -> list[TableJson]:
+    drafts, newest = await read_drafts(control), await control.query(table_history.read_newest)
+    stored = {(name, change.after): change.replaces for name, change in newest.items() if change.replaces}
+    return [
+        {
+            "name": table.name, "kind": table.kind, "file": table.uses[0].file and f"{LOOKUPS_FOLDER}/{table.name}",
+            "version": table.version, "row_count": len(table.rows), "routes": list(table.routes),
+            "editors": table.editors, "approvers": table.approvers, "read_only": table.read_only,
+            "in_store": (table.name, table.version) in stored, "may_read": rights.may_read(caller, table),
+            "may_edit": rights.may_edit(caller, table), "may_approve": rights.may_approve(caller, table),
+            "replaces": stored.get((table.name, table.version), []),
+            "drafts": [draft_json(caller, table, item) for item in drafts if item.table == table.name],
+        }
+        for table in tables
+    ]  # fmt: skip
+
+
+async def list_tables(control: ControlBus, request: OnBehalf) -> TableList:
+    """The tables that the caller may know of."""
+    tables = [table for table in (await read_catalog(control)).values() if rights.may_list(request, table)]
+    return {"tables": await describe_tables(control, request, tables)}
+
+
+async def _open_rows(
+    control: ControlBus, request: RowsRequest | DownloadRequest
+) -> tuple[Table, Draft | None, DraftRows]:
+    if request.get("draft"):
+        table, draft = await open_draft(control, request, request["draft"])
+        return table, draft, await read_rows(control, table, draft)
+    table = await rights.open_table(control, request, request["table"])
+    return table, None, DraftRows(table.columns, table.rows, table.rows, 0)
+
+
+async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
+    """One page of the rows that a request selects."""
+    table, draft, content = await _open_rows(control, request)
+    offset, limit = max(request.get("offset", 0), 0), parse_limit(request, 100)
+    found = await asyncio.to_thread(_select_rows, content, table if draft is None else content, request)
+    errors: dict[int, dict[str, str]] = {}
+    for error in content.errors:
+        errors.setdefault(error["row"], {})[error["column"]] = error["text"]
+    rows: list[RowJson] = []
+    for at in found[offset : offset + limit]:
+        id, cells = content.rows[at]
+        is_new = id > len(content.base)
+        rows.append({
+            "id": id, "number": at + 1, "cells": cells, "is_new": is_new, "errors": errors.get(id, {}),
+            "before": {} if is_new else changed_cells(table.columns, content.base[id - 1][1], cells),
+            "used": None if table.kind == "holidays" else 0, "last": None,
+        })  # fmt: skip
+    await _add_uses(control, table, rows)
+    return {
+        "table": (await describe_tables(control, request, [table]))[0],
+        "draft": None if draft is None else draft_json(request, table, draft), "columns": describe_columns(table),
+        "rows": rows, "total": len(content.rows), "found": len(found), "offset": offset, "errors": content.errors,
+    }  # fmt: skip
+
+
+def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsRequest) -> Sequence[int]:
+    found: Sequence[int] = range(len(content.rows))
+    if "only" in request:
+        ids = set(content.changed) if request["only"] == "changed" else {error["row"] for error in content.errors}
+        found = [at for at in found if content.rows[at][0] in ids]
+    for word in set(request.get("q", "").casefold().split()):
+        texts = searched.search_texts
+        found = [at for at in found if word in texts[at]]
+    return found
+
+
+async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) -> None:
+    for use in table.uses if table.kind != "holidays" else ():
+        keys = [table.use_key(use, row["cells"]) for row in rows]
+        request: UseRequest = {"table": f"{use.place[0]}.{use.place[1]}", "keys": keys}
+        others = await ask_members(control.require_bus(), "/tables/uses", request)
+        for response in (await count_uses(control, request), *others.found.values()):
+            for key, row in zip(keys, rows, strict=True):
+                if found := response["uses"].get(key):
+                    row["used"], row["last"] = (row["used"] or 0) + found["used"], max(row["last"] or "", found["last"])
+
+
+async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
+    """The uses of rows in this store."""
+    await control.require_bus().row_uses.save()
+    uses = await control.query(table_history.read_uses, request["table"], request["keys"])
+    return {"uses": {key: {"used": count, "last": format_time(last)} for key, (count, last) in uses.items()}}
+
+
+async def download_table(control: ControlBus, request: DownloadRequest) -> Download:
+    """The rows for a spreadsheet, or the table's own file."""
+    table, draft, content = await _open_rows(control, request)
+    format, is_file = request.get("format", "csv"), bool(table.uses[0].file)
+    if format != "file":
+        name, media = f"{Path(table.name).stem if is_file else table.name}.{format}", MEDIA_TYPES[format]
+        data = await asyncio.to_thread(write_download, table.file, format, [cells for _, cells in content.rows])
+    elif is_file:
+        name, media = table.name, "application/octet-stream"
+        data = table.content if draft is None else await asyncio.to_thread(table.write, content.rows)
+    else:
+        raise BadRequest(f"{table.name} has no file: {table.read_only}")
+    return {"name": name, "media": media, "content": b64encode(data).decode()}
+
+
+async def show_history(control: ControlBus, request: HistoryRequest) -> TableHistory:
+    """The changes of a table, the newest first."""
+    table = await rights.open_table(control, request, request["table"])
+    history: list[TableChangeJson] = []
+    for at, item in enumerate(await control.query(table_history.read_changes, table.name, parse_limit(request, 50))):
+        counts, columns, changes = msgspec.json.decode(item.summary)
+        history.append({
+            "id": item.id, "at": format_time(item.at), "authors": item.authors, "approver": item.approver,
+            "reason": item.reason, "undoes": item.undoes, "counts": counts, "columns": columns, "changes": changes,
+            "can_undo": at < table_history.MAX_CONTENTS and columns == table.columns,
+        })  # fmt: skip
+    return {"table": (await describe_tables(control, request, [table]))[0], "history": history}

@@ -1,0 +1,266 @@
+"""Serializes messages and forwards them to the worker of the same machine that must accept them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.ingress.forwarding import KnownOutcome
+from esb.engine.store.outbox.idempotency import key_scope, stored_payload
+from esb.engine.store.records import Acceptance
+from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
+from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
+from esb.engine.store.store import Store
+from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
+from esb.features.workers.other_positions import RepeatFinder
+from esb.features.workers.ownership import Ownership
+from esb.features.workers.rpc import RETRY_AFTER_S
+from esb.features.workers.worker_group import WorkerGroup
+from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply, Version
+
+
+class ForwardedMessage(Struct, frozen=True, kw_only=True):
+    """A message on its way to another worker. A large body stays in its `file`, which the accepting worker copies."""
+
+    body: bytes = b""
+    file: str = ""
+    is_stored: bool = False
+    """Whether `file` is a body of a store, and not the file of a source."""
+    headers: Mapping[str, str] = {}
+    about: Mapping[str, Any] = {}
+    once: str | None = None
+    claim: str | None = None
+    caller: str = ""
+    media_type: str = ""
+    can_reject: bool = True
+    problem: Problem | None = None
+    position: Position | None = None
+    in_order: bool = False
+
+
+class AcceptRequest(Struct, frozen=True, tag="take"):
+    """Messages of one source, to be accepted in their order."""
+
+    route: str
+    source: str
+    messages: Sequence[ForwardedMessage]
+
+
+class AcceptResult(Struct, frozen=True, kw_only=True):
+    """The result for one message: accepted, with its `outcome` if that is known already; or refused, with the `kind` of
+    the error."""
+
+    id: str = ""
+    duplicate: bool = False
+    reply: Reply | None = None
+    outcome: PlanResult | None = None
+    version: Version | None = None
+    kind: str = ""
+    code: str = ""
+    text: str = ""
+    errors: Sequence[Problem] = ()
+    status: int = 422
+    retry_after: float = RETRY_AFTER_S
+
+
+class OutcomeRequest(Struct, frozen=True, tag="planned"):
+    """Asks for the outcome of planning a message. The reply is sent when planning has ended."""
+
+    uid: str
+
+
+class StatusRequest(Struct, frozen=True, tag="whereabouts"):
+    """Asks for the state of a message, as far as its sender may know it."""
+
+    uid: str
+
+
+class KeyRequest(Struct, frozen=True, tag="has_key"):
+    """Asks whether an idempotency key is stored."""
+
+    route: str
+    caller: str
+    key: str
+
+    async def answer(self, store: Store) -> bool:
+        name = (key_scope(self.route, self.caller), self.key)
+        return await store.write(partial(stored_payload, name=name)) is not None
+
+
+WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest | KeyRequest
+
+
+class MessageForwarding:
+    """Decides which worker must accept a message, and forwards it there."""
+
+    def __init__(self, workers: WorkerGroup, ownership: Ownership, store: Store) -> None:
+        self._workers = workers
+        self._ownership = ownership
+        self._store = store
+        self._repeats = RepeatFinder(workers.folder, workers.number)
+
+    def is_planned_first(self, route: str) -> bool:
+        """Whether the owner of a route's messages is known only after planning."""
+        return self._ownership.is_planned_first(route)
+
+    def owner_before_planning(self, route: str, message: Incoming) -> int | None:
+        """The other worker that plans and accepts this message. None when this worker does, or when the owner is not
+        known before planning."""
+        return self._unless_own(self._ownership.owner_before_planning(route, message))
+
+    def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
+        """The other worker that must accept a planned message, given its idempotency key; None when this
+        worker does."""
+        return self._unless_own(self._ownership.owner_after_planning(route, message, key))
+
+    async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
+        """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it. The
+        same while that worker is away: the message may be a repeat, so it is refused until the worker is back."""
+        route, caller = acceptance.message.route, acceptance.message.caller
+        key, former = acceptance.key, acceptance.other_key
+        if key is None or former is None or not (acceptance.is_by_value and self.is_planned_first(route)):
+            return acceptance
+        owner, request = self._ownership.owner_of_key(route, caller, former), KeyRequest(route, caller, former)
+        if owner == self._ownership.owner_of_key(route, caller, key):
+            return acceptance
+        with suppress(Busy, StoreError):
+            is_own = owner == self._workers.number
+            if not await (request.answer(self._store) if is_own else self._workers.request(owner, request, bool)):
+                return acceptance
+        return replace(acceptance, key=former, other_key=None)
+
+    async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Mapping[int, str]:
+        """The uids of the messages with a position that another worker has stored, by their index."""
+        return await self._repeats.find(route, source, messages)
+
+    def _unless_own(self, owner: int | None) -> int | None:
+        return None if owner == self._workers.number else owner
+
+    async def forward(
+        self, owner: int, route: str, source: str, messages: Sequence[Incoming]
+    ) -> list[Accepted | Exception]:
+        """Returns the owner's result for each message once it has committed them. While the owner is away every result
+        is Busy."""
+        files: list[str] = []
+        try:
+            packed = [await self._pack(message, files) for message in messages]
+            results = await self._workers.request(owner, AcceptRequest(route, source, packed), list[AcceptResult])
+        except (Busy, StoreError) as error:
+            return [error] * len(messages)
+        finally:
+            self._store.bodies.remove(files)
+        for message, result in zip(messages, results, strict=True):
+            if not result.kind:
+                self.save_checkpoint(source, message)
+        return [self._to_accepted(owner, message, result) for message, result in zip(messages, results, strict=True)]
+
+    def save_checkpoint(self, source: str, message: Incoming) -> None:
+        """Saves the position of the source after a message that is on disk, for the worker that runs the source
+        next."""
+        if message.checkpoint is not None:
+            self._workers.save_checkpoint(source, message.checkpoint)
+
+    async def _pack(self, message: Incoming, files: list[str]) -> ForwardedMessage:
+        """Describes the message for the other worker. A large body is passed as a file; a file written here is added to
+        `files`."""
+        body, file = b"", ""
+        if isinstance(message.body, Path):
+            file = str(message.body.absolute())
+        elif isinstance(message.body, StoredBody):
+            file = str(message.body.file.folder.absolute() / message.body.file.name)
+        elif isinstance(message.body, bytes) and len(message.body) <= MAX_INLINE_BYTES:
+            body = message.body
+        else:
+            stored = await self._store.write_body(message.body)
+            body = stored.data or b""
+            if stored.file is not None:
+                files.append(stored.file)
+                file = str(self._store.bodies.folder.absolute() / stored.file)
+        return ForwardedMessage(
+            body=body,
+            file=file,
+            is_stored=bool(file) and not isinstance(message.body, Path),
+            headers=dict(message.headers),
+            about=message.about,
+            once=message.once,
+            claim=message.source_id,
+            caller=message.caller,
+            media_type=message.media_type,
+            can_reject=message.can_reject,
+            problem=message.problem,
+            position=message.position,
+            in_order=message.in_order,
+        )
+
+    def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
+        if result.kind:
+            return to_error(result)
+        planned: Callable[[], Awaitable[PlanResult]] | None = None
+        if result.outcome is not None:
+            planned = KnownOutcome(result.outcome)
+        elif message.source_id is not None:
+            planned = partial(self._workers.request, owner, OutcomeRequest(result.id), PlanResult)
+        return Accepted(
+            id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned, version=result.version
+        )
+
+
+def to_incoming(item: ForwardedMessage) -> Incoming:
+    """The message as it was received by the other worker."""
+    file = Path(item.file)
+    return Incoming(
+        body=StoredBody(BodyFile(file.parent, file.name)) if item.is_stored else file if item.file else item.body,
+        headers=item.headers,
+        about=item.about,
+        once=item.once,
+        source_id=item.claim,
+        caller=item.caller,
+        media_type=item.media_type,
+        can_reject=item.can_reject,
+        problem=item.problem,
+        position=item.position,
+        in_order=item.in_order,
+    )
+
+
+_ERROR_KINDS = (Busy, Closing, Conflict, Invalid, MessageError)
+
+
+def to_result(result: Accepted | Exception) -> AcceptResult:
+    """The result that is returned to the worker that forwarded the message."""
+    if isinstance(result, Exception):
+        return AcceptResult(
+            kind=next((kind.__name__ for kind in _ERROR_KINDS if isinstance(result, kind)), "StoreError"),
+            code=result.code if isinstance(result, EsbError) else "",
+            text=describe(result),
+            errors=getattr(result, "errors", ()),
+            status=getattr(result, "status", 422),
+            retry_after=getattr(result, "retry_after", RETRY_AFTER_S),
+        )
+    outcome = result.planned.outcome if isinstance(result.planned, KnownOutcome) else None
+    return AcceptResult(
+        id=result.id, duplicate=result.duplicate, reply=result.reply, outcome=outcome, version=result.version
+    )
+
+
+def to_error(result: AcceptResult) -> EsbError:
+    """The owner's refusal as an exception of this worker."""
+    match result.kind:
+        case "Busy":
+            return Busy(result.text, retry_after=result.retry_after)
+        case "Closing":
+            return Busy(f"the worker that has this message is stopping: {result.text}", retry_after=RETRY_AFTER_S)
+        case "Conflict":
+            return Conflict(result.text, code=result.code, errors=result.errors)
+        case "Invalid":
+            return Invalid(result.text, code=result.code, errors=result.errors, status=result.status)
+        case "MessageError":
+            return MessageError(result.text, code=result.code, errors=result.errors)
+        case _:
+            return StoreError(result.text, code=result.code or None)

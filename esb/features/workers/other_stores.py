@@ -1,0 +1,115 @@
+"""Takes over records from the stores of other workers, after a change of their number."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from esb.admin.store import config_history
+from esb.admin.store.journal_offline import chain_offline
+from esb.config.model import Config
+from esb.engine.bus import Bus
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.errors import StoreError, StoreLocked
+from esb.features.drafts import draft_transfer
+from esb.features.erasure.store import holds
+from esb.features.erasure.store.holds import Hold
+from esb.features.workers.retired_stores import RETIRED_FOLDER
+
+log = logging.getLogger("esb.config")
+
+
+async def import_holds(bus: Bus) -> None:
+    """A new store takes over the legal holds of the others. It is new until it has a history, so this runs before
+    `import_history`."""
+    if (await bus.store.query(config_history.read_last_change))[0]:
+        return
+    if found := await asyncio.to_thread(_read_other_holds, bus.cluster.workers.folder, bus.config):
+        await bus.store.write(partial(holds.import_holds, found=found))
+
+
+def _read_other_holds(folder: Path, running: Config) -> list[Hold]:
+    """The holds of the stores that have run before. Retired ones miss later releases, and count only without others."""
+    stores = [store for store in find_stores(folder).values() if store.resolve() != running.data_folder.resolve()]
+    retired = [file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")]
+    retired.sort(key=lambda store: store.name.partition("-")[2])
+    for some in (stores, retired[-1:]):
+        if known := [found for found in map(_read_holds, some) if found is not None]:
+            return [hold for found in known for hold in found]
+    return []
+
+
+def _read_holds(folder: Path) -> list[Hold] | None:
+    """None for a store that is new too, or cannot be read: `import_history` reports that."""
+    with suppress(StoreError), open_reader(folder) as reader:
+        found = reader.query(holds.read_holds)
+        return found if found or reader.query(config_history.read_last_change)[0] else None
+    return None
+
+
+async def import_history(bus: Bus) -> None:
+    """Copies the newer history and the signatures from the stores of other workers, which exist after a change of their
+    number."""
+    folder = bus.cluster.workers.folder
+    await asyncio.to_thread(chain_retired_stores, folder)
+    known = await bus.store.query(config_history.read_last_change)
+    for found in await asyncio.to_thread(_read_other_histories, folder, bus.config, known):
+        if found.actions:
+            await bus.store.write(partial(config_history.import_changes, found=found))
+
+
+def chain_retired_stores(data: Path) -> None:
+    """Brings the journals of former workers into a hash chain: no worker opens their stores again."""
+    for file in (data / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}"):
+        try:
+            chain_offline(file.parent)
+        except StoreLocked:
+            continue  # another worker does it
+        except StoreError as error:
+            log.warning("the journal in %s gets no hash chain: %s", file.parent, error)
+
+
+def _read_other_histories(
+    folder: Path, running: Config, known: config_history.ChangeMark
+) -> Sequence[config_history.ChangeRecords]:
+    """The records of the store that knows the latest change, and the signatures of every store."""
+    later, signed = config_history.ChangeRecords(), []
+    for store in [
+        *find_stores(folder).values(),
+        *(file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")),
+    ]:
+        if store.resolve() == running.data_folder.resolve():
+            continue
+        try:
+            with open_reader(store) as reader:
+                later = max(
+                    later, reader.query(config_history.read_changes_since, known), key=lambda changes: changes.newest
+                )
+                signed.append(reader.query(config_history.read_signatures, running.stable_hash))
+        except StoreError as error:
+            log.warning("the history in %s cannot be read: %s", store, error)
+    return [later, *signed]
+
+
+async def import_drafts(bus: Bus) -> None:
+    """The first worker takes over the drafts and the changed rows from the time when the bus had no workers."""
+    workers = bus.cluster.workers
+    if workers.own_folder is None or workers.number != 1 or await bus.store.query(draft_transfer.is_imported):
+        return
+
+    def read(folder: Path) -> draft_transfer.Records:
+        with open_reader(folder) as reader:
+            return reader.query(draft_transfer.read_records)
+
+    retired = max((workers.folder / RETIRED_FOLDER).glob("0-*"), default=None)
+    if (folder := find_stores(workers.folder).get(0, retired)) is not None:
+        try:
+            await bus.store.write(partial(draft_transfer.import_records, records=await asyncio.to_thread(read, folder)))
+        except StoreError as error:
+            bus.services.health("drafts", "degraded", f"the drafts in {folder} are not taken over: {error}")

@@ -1,0 +1,100 @@
+"""Inspects the stores that have no worker after the number of workers was reduced, and moves the empty ones aside."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
+from esb.features.counters import numbers
+
+RETIRED_FOLDER = "retired"
+"""The folder in `data` for stores that contain nothing. It may be deleted."""
+_STORE_FILES = (f"{DATABASE_NAME}-shm", f"{DATABASE_NAME}-wal", "bodies", "inflight", "home", "reserve", DATABASE_NAME)
+_COUNT_SQL = """SELECT
+(SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')) + (SELECT count(*) FROM message WHERE stage <> ''),
+(SELECT count(*) FROM delivery WHERE state IN ('dead', 'parked'))
+    + (SELECT count(*) FROM message WHERE state IN ('quarantined', 'unmatched')),
+(SELECT count(*) FROM ledger WHERE expires > :now) + (SELECT count(*) FROM keyring WHERE expires > :now),
+(SELECT count(*) FROM message),
+(SELECT count(*) FROM pause) + (SELECT count(*) FROM receipt WHERE sent = 0)
+    + (SELECT count(*) FROM state) + (SELECT count(*) FROM timer)"""
+
+
+class StoreContents(Struct, frozen=True):
+    """The counts of a store's content: deliveries that wait, items that need a decision, idempotency keys, and message
+    histories. `unsent` counts pauses and receipts that other processes may not know yet."""
+
+    waiting: int
+    held: int
+    keys: int
+    journeys: int
+    unsent: int
+    has_counters: bool = False
+
+    def __bool__(self) -> bool:
+        return any((self.waiting, self.held, self.keys, self.journeys, self.unsent, self.has_counters))
+
+    def __str__(self) -> str:
+        return (
+            f"{self.waiting} waiting deliveries, {self.held} dead, parked or quarantined items, {self.keys} idempotency"
+            f" keys, {self.journeys} stored messages{', the counters of the bus' if self.has_counters else ''}"
+        )
+
+
+def count_contents(folder: Path, now: float) -> StoreContents:
+    """Counts the content of a store, even while a worker uses it. Raises StoreError."""
+    try:
+        with closing(connect_read_only(folder / DATABASE_NAME)) as db:
+            counts = db.execute(_COUNT_SQL, {"now": now}).fetchone()
+            return replace(StoreContents(*counts), has_counters=numbers.is_owner(db))
+    except sqlite3.Error as error:
+        raise as_store_error(error, folder / DATABASE_NAME) from error
+
+
+def read_checkpoints(data: Path) -> dict[str, bytes]:
+    """The position of each source in the store of a bus that ran without workers, by source name. Raises StoreError."""
+    if not (data / DATABASE_NAME).exists():
+        return {}
+    try:
+        with closing(connect_read_only(data / DATABASE_NAME)) as db:
+            return cursor_table.read_unnamed(db)
+    except sqlite3.Error as error:
+        raise as_store_error(error, data / DATABASE_NAME) from error
+
+
+def find_counter_store(data: Path) -> int:
+    """The number of the store that owns the counters; 1 when none has used any. Raises StoreError."""
+    for number, folder in find_stores(data).items():
+        try:
+            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
+                if numbers.is_owner(db):
+                    return number
+        except sqlite3.Error as error:
+            raise as_store_error(error, folder / DATABASE_NAME) from error
+    return 1
+
+
+def find_orphan_stores(data: Path, count: int) -> dict[int, Path]:
+    """The stores that belong to none of `count` workers, by number."""
+    return {number: folder for number, folder in find_stores(data).items() if not 1 <= number <= count}
+
+
+def retire_store(data: Path, number: int, now: float) -> Path:
+    """Moves an empty store, with its accounting and its journal of actions, to the retired folder and returns its new
+    place. No process may have it open."""
+    folder = find_stores(data)[number]
+    place = data / RETIRED_FOLDER / f"{number}-{now:.0f}"
+    place.mkdir(parents=True, mode=0o700)
+    with closing(sqlite3.connect(folder / DATABASE_NAME)) as db:  # closing it merges the -wal file into the database
+        db.execute("SELECT id FROM node").fetchone()
+    for name in _STORE_FILES:
+        if (folder / name).exists():
+            (folder / name).rename(place / name)
+    return place

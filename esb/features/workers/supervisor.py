@@ -1,0 +1,181 @@
+"""The supervisor of `esb run --workers N`: starts the workers, restarts them when they die, and serves their merged
+admin API."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from esb.admin.api.addresses import page_address
+from esb.admin.changes.applying import PROMOTION_CHECK_S
+from esb.admin.changes.file_watcher import watch_files
+from esb.clock import SystemClock
+from esb.config.locations import save_last_good
+from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.tools.describe import describe_inputs
+from esb.engine.store.sqlite.locations import save_worker_count, worker_folder
+from esb.engine.tasks import watched_tasks
+from esb.errors import StoreError
+from esb.features.page.commands import announce_page
+from esb.features.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
+from esb.features.workers.worker_group import WorkerGroup
+from esb.features.workers.workers_api import WorkersClient, serve_workers_api
+
+log = logging.getLogger("esb")
+
+FIRST_RESTART_S, MAX_RESTART_S = 0.5, 30.0
+"""Seconds before a dead worker is restarted: at first, and at most."""
+STEADY_S = 30.0
+"""After so many seconds a worker counts as stable, and its next restart is quick again."""
+NO_NODE = "-"
+"""A node name that no node has."""
+EXIT_INVALID_CONFIG = 2
+"""The exit code of a worker with an invalid configuration. A worker that has never run is then not restarted."""
+
+
+def worker_config(config: Config, number: int, count: int) -> Config:
+    """The configuration of one worker, with its own store and admin socket and shared ports. Number 0 and numbers above
+    the count are retired workers: they accept nothing, and deliver what they have."""
+    folder = worker_folder(config.data_folder, number)
+    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    data = config.data_folder if number == 0 else folder
+    settings = replace(config.bus, data=str(data), admin=f"unix:{folder / 'admin.sock'}", admin_key=None)
+    settings = replace(settings, page_url=page_address(config))
+    listeners = {name: replace(item, shared=True) for name, item in config.listeners.items()}
+    routes = config.routes
+    if not 1 <= number <= count:
+        routes = {name: replace(route, sources=_internal_sources(route)) for name, route in routes.items()}
+    return replace(config, bus=settings, listeners=listeners, routes=routes)
+
+
+def _internal_sources(route: RouteSpec) -> tuple[SourceSpec, ...]:
+    """The sources of a retired worker's route: only those run that read events from the store itself."""
+    return tuple(
+        source if "subscription" in source.traits else replace(source, node=NO_NODE) for source in route.sources
+    )
+
+
+def find_retired_workers(data: Path, count: int) -> list[int]:
+    """The numbers of the stores that belong to no worker and still have content. Empty stores are moved aside."""
+    numbers, now = [], SystemClock().now()
+    for number, folder in find_orphan_stores(data, count).items():
+        try:
+            content = count_contents(folder, now)
+            if content:
+                log.info("the store in %s has no worker; its deliveries are finished first: %s", folder, content)
+                numbers.append(number)
+            else:
+                log.info("the store in %s is empty and was moved to %s", folder, retire_store(data, number, now))
+        except StoreError as error:
+            log.error("%s", error)
+            numbers.append(number)
+    return numbers
+
+
+def copy_source_positions(data: Path, count: int) -> None:
+    """Gives the workers the source positions from a run without workers, so that a timer can catch up on the runs it
+    missed."""
+    group = WorkerGroup(0, count, data)
+    try:
+        places_of_source = read_checkpoints(data)
+    except StoreError as error:
+        log.error("the positions of the sources cannot be read: %s", error)
+        return
+    for source, place in places_of_source.items():
+        if group.read_checkpoint(source) is None:
+            group.save_checkpoint(source, place)
+
+
+async def _promote_canaries(workers: WorkersClient) -> None:
+    """Promotes a canary in all workers or in none, when the bus does that by itself. Runs until cancelled."""
+    while True:
+        await asyncio.sleep(PROMOTION_CHECK_S)
+        await workers.promote()
+
+
+class Supervisor:
+    """Runs the workers of one bus. `words` are the arguments that every worker gets."""
+
+    def __init__(self, config: Config, count: int, words: Sequence[str]) -> None:
+        self._config = config
+        self._count = count
+        self._words = words
+        copy_source_positions(config.data_folder, count)
+        self._numbers = [*range(1, count + 1), *find_retired_workers(config.data_folder, count)]
+        self._processes: dict[int, asyncio.subprocess.Process] = {}
+        self._stopping = asyncio.Event()
+        self._code = 0
+
+    async def run(self) -> int:
+        """Runs until SIGTERM; a second one stops at once. Gives the exit code."""
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._stop)
+        sockets = {
+            str(number): worker_folder(self._config.data_folder, number) / "admin.sock" for number in self._numbers
+        }
+        workers = WorkersClient(sockets)
+        async with AsyncExitStack() as stack:
+            self._config.data_folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+            save_worker_count(self._config.data_folder, self._count)
+            address = await stack.enter_async_context(serve_workers_api(self._config, workers))
+            await asyncio.to_thread(save_last_good, self._config)
+            log.info("bus %s is running with %d workers, admin API at %s", self._config.bus.name, self._count, address)
+            log.info("sources: %s", describe_inputs(self._config))
+            await announce_page(self._config)
+            log.info("next: esb status")
+            tasks = await stack.enter_async_context(watched_tasks())
+            if self._config.bus.reload == "watch":
+                tasks.start(watch_files(lambda: self._config, workers.reload), "configuration file watcher")
+            tasks.start(_promote_canaries(workers), "canary promotion")
+            await asyncio.gather(*(self._run_worker(number) for number in self._numbers))
+        return self._code
+
+    def _stop(self) -> None:
+        is_second = self._stopping.is_set()
+        self._stopping.set()
+        for process in self._processes.values():
+            with suppress(ProcessLookupError):
+                process.send_signal(signal.SIGKILL if is_second else signal.SIGTERM)
+        if is_second:
+            os._exit(1)
+
+    async def _run_worker(self, number: int) -> None:
+        """Runs one worker, and restarts it whenever it dies."""
+        pause = FIRST_RESTART_S
+        loop = asyncio.get_running_loop()
+        arguments: Sequence[str] = ()
+        while not self._stopping.is_set():
+            start = loop.time()
+            process = await asyncio.create_subprocess_exec(
+                sys.executable, "-P", "-m", "esb.cli", *self._words, *arguments,
+                "--worker", f"{number}/{self._count}",
+                stdin=asyncio.subprocess.PIPE,
+            )  # fmt: skip
+            self._processes[number] = process
+            code = await process.wait()
+            if self._stopping.is_set():
+                # A worker that was still starting has no signal handler yet.
+                self._code = max(self._code, 0 if code in (0, -signal.SIGTERM) else 1)
+                return
+            if code == EXIT_INVALID_CONFIG and not arguments:
+                log.error("worker %d ended: its configuration is invalid; all workers are stopped", number)
+                self._code = EXIT_INVALID_CONFIG
+                self._stop()
+                return
+            # It restarts with the configuration of the other workers, even if the one on disk has changed.
+            arguments = ("--again",)
+            if loop.time() - start > STEADY_S:
+                pause = FIRST_RESTART_S
+            log.error("worker %d ended with code %d and is restarted in %.1f s", number, code, pause)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._stopping.wait(), pause)
+            pause = min(pause * 2, MAX_RESTART_S)

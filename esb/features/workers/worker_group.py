@@ -1,0 +1,202 @@
+"""The workers of one machine as seen by one of them: requests to the others, and leases for sources that one worker
+runs."""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import hashlib
+import os
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+from uuid import uuid4
+
+from msgspec import Raw
+
+from esb.config.sealed_files import read_sealed, seal_for
+from esb.engine.store.sqlite.locations import find_stores, worker_folder
+from esb.features.workers.ownership import key_owner, source_message_owner
+from esb.features.workers.rpc import WorkerClient, serve
+from esb.plugin.interfaces import Share
+
+POLL_INTERVAL_S = 0.5
+"""Seconds between two attempts to get a lease that another worker holds."""
+AWAY_AFTER_S = 2.0
+"""Seconds without a heartbeat after which the owner of a source counts as away."""
+
+T = TypeVar("T")
+
+
+class WorkerGroup:
+    """The workers of one bus: this one is `number` of `count`. `folder` is the group's; each worker has a folder of its
+    own in it."""
+
+    def __init__(self, number: int, count: int, folder: Path) -> None:
+        self.number = number
+        self.count = count
+        self._folder = folder
+        self._clients: dict[int, WorkerClient] = {}
+
+    @property
+    def folder(self) -> Path:
+        """The folder of the whole group."""
+        return self._folder
+
+    @property
+    def own_folder(self) -> Path | None:
+        """The folder of this worker's store; None where one process runs the whole bus."""
+        return self.store_folder(self.number)
+
+    @property
+    def others(self) -> list[int]:
+        return [number for number in range(1, self.count + 1) if number != self.number]
+
+    def find_retired(self) -> list[int]:
+        """The other workers that only deliver what a store of an earlier run still has."""
+        return sorted(find_stores(self._folder).keys() - {self.number, *self.others})
+
+    def store_folder(self, number: int) -> Path:
+        """The folder of a worker's store."""
+        return worker_folder(self._folder, number)
+
+    def key_owner(self, key: str) -> int:
+        """The worker that owns this key."""
+        return key_owner(key, self.count)
+
+    async def request(self, number: int, content: Any, reply_type: type[T]) -> T:
+        """Sends a request to another worker and returns its reply. Raises Busy while that worker is away, StoreError
+        when it ended before it replied."""
+        if number not in self._clients:
+            self._clients[number] = WorkerClient(f"worker {number}", self.store_folder(number) / "crew.sock")
+        return await self._clients[number].request(content, reply_type)
+
+    def serve(self, handle: Callable[[Raw], Awaitable[Any]]) -> AbstractAsyncContextManager[None]:
+        """Handles requests of the other workers while the block runs."""
+        return serve(self.store_folder(self.number) / "crew.sock", handle)
+
+    # Sources
+
+    def shared_file(self, name: str, suffix: str) -> Path:
+        """The path of a file that all workers use for the object of this name."""
+        folder = self._folder / "leases"
+        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        return folder / f"{hashlib.sha256(name.encode()).hexdigest()[:32]}.{suffix}"
+
+    @asynccontextmanager
+    async def share(self, name: str) -> AsyncIterator[Share]:
+        """Runs the block in all workers at once; each gets its part of the source."""
+        descriptor = os.open(
+            self.shared_file(f"{name} {self.number}", "part"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
+        )
+        try:
+            while not _try_lock(descriptor):  # noqa: ASYNC110 (another worker is checking the lock)
+                await asyncio.sleep(0.01)
+            yield SourceShare(self, name)
+        finally:
+            os.close(descriptor)
+
+    @asynccontextmanager
+    async def lease(self, name: str, owner: int, on_release: Callable[[], None]) -> AsyncIterator[Share]:
+        """Runs the block in one worker at a time. The lease ends with the process, for whatever reason (flock). While
+        its owner is away another worker gets the lease; `on_release` is called there when the owner is back."""
+        is_owner = owner == self.number
+        wanted = self.shared_file(name, "wanted")
+        descriptor = os.open(self.shared_file(name, "lease"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            await _wait_for_lock(descriptor, wanted, is_owner)
+            watch = None if is_owner else asyncio.ensure_future(_wait_until_wanted(wanted, on_release))
+            try:
+                yield Share()
+            finally:
+                if watch is not None:
+                    watch.cancel()
+        finally:
+            os.close(descriptor)
+
+    def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
+        """Saves the position of a source for the worker that runs it next. No fsync is needed: a worker that resumes
+        from an older position reads messages again, and they are recognised by their source message id."""
+        path = self.shared_file(source, "checkpoint")
+        part = path.with_suffix(f".{uuid4().hex}")
+        part.write_bytes(seal_for(path, checkpoint))
+        part.rename(path)
+
+    def read_checkpoint(self, source: str) -> bytes | None:
+        """The saved position of a source; None when no worker has saved one. Raises StoreError without its key."""
+        path = self.shared_file(source, "checkpoint")
+        return (read_sealed(path) if path.exists() else b"") or None
+
+
+class SourceShare(Share):
+    """One worker's share of a source: the objects whose names it owns, and the objects of workers that do not run the
+    source now."""
+
+    def __init__(self, workers: WorkerGroup, source: str) -> None:
+        self._workers = workers
+        self._source = source
+        self._away: dict[int, tuple[float, bool]] = {}
+
+    def takes(self, name: str, /) -> bool:
+        number = self._workers.key_owner(name)
+        return number == self._workers.number or self._is_away(number)
+
+    def new_work_id(self) -> str:
+        while not self.owns(source_id := uuid4().hex):
+            pass
+        return source_id
+
+    def owns(self, work_id: str, /) -> bool:
+        return source_message_owner(work_id, self._workers.count) == self._workers.number
+
+    def _is_away(self, number: int) -> bool:
+        checked_at, is_away = self._away.get(number, (0.0, False))
+        if time.monotonic() - checked_at > POLL_INTERVAL_S:
+            is_away = _is_free(self._workers.shared_file(f"{self._source} {number}", "part"))
+            self._away[number] = (time.monotonic(), is_away)
+        return is_away
+
+
+async def _wait_for_lock(descriptor: int, wanted: Path, is_owner: bool) -> None:
+    """Returns when this process holds the lock. It polls, because a blocking flock() could not be cancelled. The owner
+    comes first; the other workers wait until its heartbeats have stopped for a while."""
+    last_sign, since = _modified_at(wanted), time.monotonic()
+    while True:
+        if is_owner:
+            wanted.touch()
+        elif (latest := _modified_at(wanted)) != last_sign:
+            last_sign, since = latest, time.monotonic()
+        if (is_owner or time.monotonic() - since > AWAY_AFTER_S) and _try_lock(descriptor):
+            return
+        await asyncio.sleep(POLL_INTERVAL_S)
+
+
+async def _wait_until_wanted(wanted: Path, on_release: Callable[[], None]) -> None:
+    last_sign = _modified_at(wanted)
+    while _modified_at(wanted) == last_sign:  # noqa: ASYNC110 (another process changes the file)
+        await asyncio.sleep(POLL_INTERVAL_S)
+    on_release()
+
+
+def _try_lock(descriptor: int) -> bool:
+    """Whether this process holds the lock now; False while another one does."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _is_free(path: Path) -> bool:
+    """Whether no process has locked this file."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        return _try_lock(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _modified_at(path: Path) -> int:
+    return path.stat().st_mtime_ns if path.exists() else 0

@@ -1,0 +1,232 @@
+"""In format 1, the first message that format 2 would treat differently makes a problem. Nothing else changes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec import Struct
+
+from esb import Component, Context, Message, hook
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.api.merge_responses import MemberResponse, merge_responses
+from esb.admin.dry_run.explain import example_message, explain
+from esb.admin.dry_run.replan import Replanner
+from esb.admin.monitoring.health import MAX_FORMAT_PROBLEMS, read_readiness
+from esb.admin.monitoring.status import read_status
+from esb.cli.check import check_config
+from esb.cli.status_problems import list_problems
+from esb.config.loader import load
+from esb.features.page.problems import list_problems as list_page_problems
+from esb.message.config_format import MAX_NOTES, ConfigFormat
+from esb.plugin.registry import load_plugins
+from esb.testing.config_tests import run_tests
+from esb.testing.harness import Harness, open_harness, write_config
+
+CONFIG = """esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }, { differs = "body.a / body.b" }]
+to = ["erp"]
+"""
+WAIVER = '[[waive]]\ncode = "W480"\nat = "{at}"\nreason = "meant"\nuntil = {until}\n'
+ODD, USUAL = '{"odd": "a value of the sender"}', "{}"
+
+
+class DiffersOptions(Struct, frozen=True):
+    text: str
+
+
+class Differs:
+    """A step that shows a difference for each message with the field `odd`. `swap` names a text that no file has."""
+
+    def __init__(self, text: str, format: ConfigFormat) -> None:
+        self._text, self._format = text, format
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        if "odd" in message.body:
+            self._format.note("division", self._text.swapcase() if "swap" in message.body else self._text)
+        return [message]
+
+
+class Plugin:
+    @hook
+    def esb_steps(self) -> list[Component[Any]]:
+        def open(options: DiffersOptions, context: Context) -> AbstractAsyncContextManager[Differs]:
+            return nullcontext(Differs(options.text, context.config_format))
+
+        example = '{ differs = "x" }'
+        return [
+            Component(
+                kind="step", name="differs", about="Differs", options=DiffersOptions, main="text", open=open,
+                example=example,
+            )
+        ]  # fmt: skip
+
+
+@asynccontextmanager
+async def running(text: str = CONFIG) -> AsyncIterator[Harness]:
+    async with open_harness(text, plugins=[Plugin()], sources=True) as bus:
+        yield bus
+
+
+async def status_of(bus: Harness) -> Any:
+    await bus.settled()
+    return await read_status(create_control_bus(bus.bus), {})
+
+
+async def reasons(bus: Harness) -> list[str]:
+    return [item["reason"] for item in (await status_of(bus))["problems"] if item["component"].startswith("format")]
+
+
+async def test_the_first_such_message_makes_one_problem_and_one_line_in_the_log(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with running() as bus:
+        await bus.send("orders", USUAL)
+        assert await reasons(bus) == []
+        _, first, _ = await asyncio.gather(*(bus.send("orders", body) for body in (USUAL, ODD, ODD)))
+        status = await status_of(bus)
+        [line] = list_problems(status)
+        assert line.startswith(f"! Message {first.id} of route orders would get another result with esb = 2: ")
+        assert "routes.toml:8 W480 body.a / body.b depends on the format" in line
+        assert "(format 1: 2; format 2: 2.5)" in line and '[[waive]] at = "route.orders.do.1.differs"' in line
+        assert "sender" not in line
+        assert [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING] == [line[2:]]
+        [shown] = list_page_problems(status, {"failing": []}, {})
+        assert (shown.severity, shown.command) == ("attention", f"esb explain {first.id}")
+        assert [route["name"] for route in shown.routes] == ["orders"]
+        assert (await read_readiness(create_control_bus(bus.bus), {}))["state"] == "ready"
+        assert len(bus.targets["erp"].bodies) == 4
+
+
+async def test_format_2_has_no_such_problem() -> None:
+    async with running(CONFIG.replace("esb = 1", "esb = 2")) as bus:
+        await bus.send("orders", ODD)
+        assert await reasons(bus) == []
+
+
+async def test_a_note_from_another_thread_arrives() -> None:
+    async with running() as bus:
+        await asyncio.to_thread(bus.bus.services.format.note, "division", "body.a")
+        [line] = list_problems(await status_of(bus))
+        assert line.startswith("! A message would get another result with esb = 2: routes.toml:8 W480 body.a ")
+
+
+@pytest.mark.parametrize(
+    ("text", "place"), [("target.erp", "target.erp"), ("log()", "route.orders.do.2.log"), ("other", "route.orders")]
+)
+async def test_a_note_is_found_by_its_section_its_function_or_its_route(text: str, place: str) -> None:
+    config = CONFIG.replace('"body.a / body.b" }', f'"{text.upper()}" }}, {{ log = "log(1)" }}')
+    async with running(config) as bus:
+        await bus.send("orders", '{"odd": 1, "swap": 1}')
+        [reason] = await reasons(bus)
+        assert reason.endswith(f'at = "{place}"')
+
+
+async def test_the_problems_of_several_workers_become_one() -> None:
+    responses = []
+    for number in (1, 2):
+        async with running() as bus:
+            await bus.send("orders", ODD)
+            responses.append(MemberResponse(f"worker {number}", 200, await status_of(bus)))
+    assert len(list_problems(merge_responses(responses)[1])) == 1
+
+
+async def test_the_number_of_problems_is_bounded() -> None:
+    async with running() as bus:
+        for number in range(MAX_NOTES + 5):
+            bus.bus.services.format.note("division", f"text {number}")
+        status = await status_of(bus)
+        assert len(status["problems"]) == MAX_FORMAT_PROBLEMS
+        assert len(bus.bus.format_notes.list_open()) == len(bus.bus.services.format.noted) == MAX_NOTES
+        assert len({item.id for item in list_page_problems(status, {"failing": []}, {})}) == MAX_FORMAT_PROBLEMS
+
+
+async def test_explain_names_the_difference_and_makes_no_problem() -> None:
+    async with running() as bus:
+        live = Replanner(bus.bus.config, bus.bus.planners.all(), bus.bus.services.codec, bus.bus.watchdog)
+        for body, count in ((ODD, 1), (USUAL, 0), (ODD, 1)):
+            explained = await explain(live, example_message("orders", body.encode(), {}, 0.0))
+            assert sum("body.a / body.b depends on the format" in line.text for line in explained.lines) == count
+        assert await reasons(bus) == []
+        await bus.send("orders", ODD)
+        assert len(await reasons(bus)) == 1
+
+
+@pytest.mark.parametrize(
+    ("body", "before", "after", "places"),
+    [
+        (ODD, "[target.erp]", "# more\n[target.erp]", ["routes.toml:9"]),
+        (ODD, '{ read = "json" }, ', '{ read = "json" },\n{ log = "x" }, ', ["routes.toml:9"]),
+        (ODD, "body.a / body.b", "body.a / body.b / 2", []),
+        (ODD, "body.a / body.b", "body.c", []),
+        (ODD, "esb = 1", "esb = 2", []),
+        ('{"odd": 1, "swap": 1}', "[target.erp]", "# more\n[target.erp]", ["routes.toml:7"]),
+        ('{"odd": 1, "swap": 1}', "body.a / body.b", "body.c", []),
+    ],
+)
+async def test_a_problem_survives_a_reload_until_its_line_or_the_format_changes(
+    body: str, before: str, after: str, places: list[str]
+) -> None:
+    async with running() as bus:
+        await bus.send("orders", body)
+        await bus.settled()
+        await bus.apply_config(CONFIG.replace(before, after))
+        assert [reason.split()[0] for reason in await reasons(bus)] == places
+
+
+async def test_a_reload_neither_repeats_a_problem_nor_stops_new_ones() -> None:
+    async with running() as bus:
+        await bus.send("orders", ODD)
+        await bus.settled()
+        await bus.apply_config(CONFIG.replace("}]", '}, { differs = "body.c" }]'))
+        await bus.send("orders", ODD)
+        assert [reason.split()[2] for reason in await reasons(bus)] == ["body.a", "body.c"]
+
+
+@pytest.mark.parametrize(
+    ("at", "until", "count"),
+    [("route.orders", "2999-01-01", 0), ("route.orders", "1999-01-01", 1), ("route.o", "2999-01-01", 1)],
+)
+async def test_a_waiver_accepts_the_old_result_until_its_day(at: str, until: str, count: int) -> None:
+    async with running() as bus:
+        await bus.send("orders", ODD)
+        await bus.settled()
+        await bus.apply_config(CONFIG + WAIVER.format(at=at, until=until))
+        assert len(await reasons(bus)) == count
+
+
+async def test_a_waiver_of_one_route_does_not_hide_the_same_line_in_another() -> None:
+    other = CONFIG[CONFIG.index("[route") :].replace("orders", "returns")
+    async with running(CONFIG + other + WAIVER.format(at="route.orders", until="2999-01-01")) as bus:
+        await bus.send("orders", ODD)
+        await bus.send("returns", ODD)
+        assert [reason.split()[0] for reason in await reasons(bus)] == ["routes.toml:12"]
+
+
+@pytest.mark.parametrize(("version", "codes"), [(1, []), (2, ["W330"])])
+def test_check_calls_the_waiver_needless_only_in_format_2(version: int, codes: list[str], tmp_path: Path) -> None:
+    text = CONFIG.replace("esb = 1", f"esb = {version}") + WAIVER.format(at="route.orders", until="2999-01-01")
+    problems = check_config(write_config(tmp_path, text, {}), load_plugins(extra=[Plugin()]))[1]
+    assert [problem.code for problem in problems] == codes
+
+
+async def test_each_test_names_the_differences_of_its_own_message(tmp_path: Path) -> None:
+    tests = "".join(
+        f'[[test]]\nname = "t{at}"\nroute = "orders"\ngiven = {{ text = \'{body}\' }}\nexpect = {{ reply = 202 }}\n'
+        for at, body in enumerate((ODD, USUAL, ODD))
+    )
+    registry = load_plugins(extra=[Plugin()])
+    results = await run_tests(load(write_config(tmp_path, CONFIG + tests, {}), registry), registry)
+    assert [(item.passed, len(item.notes)) for item in results] == [(True, 1), (True, 0), (True, 1)]
+    assert results[0].notes[0].startswith("routes.toml:8 W480 ")

@@ -1,0 +1,314 @@
+"""Each user of a key takes each spelling of a value alike, and each spelling of "no value"."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from msgspec import Struct
+from support.subject_bus import call, finish
+from support.waiting import until
+
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.endpoints import ENDPOINTS
+from esb.engine.routing.compiled_route import fill_template
+from esb.expressions import Environment
+from esb.plugin.option_types import AS_KEY
+from esb.testing.harness import Harness, open_harness
+
+HUNDREDS = ["100", "100.0", "1e2", '"100"', '" 100 "', '"100.00"', '{"@unit": "kg", "#text": "100"}']
+NO_VALUES = [None, "null", '""', '" "', '{"@xsi:nil": "true"}']
+"""JSON for the field `k`; None leaves it out."""
+FILES = {
+    "lookups/plants.csv": "code,land,town\n100.00,DE,Ulm\n007,DE,Bonn\n",
+    "lookups/joined.csv": "code,town\nDE-100,Ulm\nDE-007,Bonn\n",
+    "lookups/rules.csv": "code,town\n100,Ulm\n007,Bonn\n(empty),nowhere\n,other\n",
+}
+HEAD = """esb = FORMAT
+[defaults]
+owner = "tests@example.org"
+[lookup.plants]
+csv = "plants.csv"
+key = "code"
+value = "town"
+[lookup.pairs]
+csv = "plants.csv"
+key = ["land", "code"]
+value = "town"
+[lookup.joined]
+csv = "joined.csv"
+key = "code"
+value = "town"
+[decision.rules]
+csv = "rules.csv"
+when = { code = 'body.k' }
+[topic.events]
+partition_by = "{body.k}"
+[target.out]
+http = "POST http://127.0.0.1:1/out"
+"""
+
+
+class User(Struct, frozen=True):
+    """A place that takes a key: options of the target and of the route, and steps. `shows` says where the key has its
+    effect, and `no_value` what a message without a value gets there."""
+
+    shows: str
+    no_value: Any
+    steps: str = ""
+    route: str = ""
+    target: str = ""
+    to: str = "out"
+
+    def config(self, format: int = 2) -> str:
+        steps = ", ".join(filter(None, ['{ read = "json" }', self.steps]))
+        route = f'[route.r]\nfrom = {{ http = "POST /r" }}\nto = ["{self.to}"]\ndo = [{steps}]\n{self.route}\n'
+        return f"{HEAD.replace('FORMAT', str(format))}{self.target}\n{route}"
+
+
+def expression(text: str, no_value: Any = "other") -> User:
+    return User("town", no_value, f"""{{ set = {{ "body.town" = '{text}' }} }}""")
+
+
+def enrich(table: str, key: str) -> User:
+    return User("town", "other", f"""{{ enrich = "{table}", with = '{key}', into = "body.town", miss = "other" }}""")
+
+
+SUBSCRIBER = '[route.s]\nfrom = { topic = "events" }\nto = ["out"]'
+USERS = {
+    "translate": expression('translate(body.k, {"100": "Ulm", "007": "Bonn"}, "other")'),
+    "translate by numbers": expression('translate(body.k, {100: "Ulm", "007": "Bonn"}, "other")'),
+    "translate of no value": expression('translate(body.k, {"1e2": "Ulm", "007": "Bonn", "": "none", 7: "other"})', "none"),
+    "lookup": expression('lookup("plants", body.k, "other")'),
+    "lookup by two columns": expression('lookup("pairs", ["DE", body.k], "other")'),
+    "enrich": enrich("plants", "{body.k}"),
+    "enrich by two columns": enrich("pairs", '{["DE", body.k]}'),
+    "enrich by two placeholders": enrich("joined", '{"DE"}-{body.k}'),
+    "decision table": User("town", {"town": "nowhere"}, '{ decide = "rules", into = "body.town" }'),
+    "groupBy": expression('[body, {"k": 100}, {"k": "007"}, {}].groupBy(x, x.k)[default(body.k, "")].map(x, has(x.n) ? "own" : string(default(x.k, "none")))', ["own", "none"]),
+    "once": User("repeat", "refused", route='once = "{body.k}"'),
+    "once of two placeholders": User("repeat", "refused", route='once = "{body.n}-{body.k}"'),
+    "once of a part": User("repeat", "refused", """{ set = { "body.rows" = "[body]" } }, { split = "body.rows", once = "{body.k}" }"""),
+    "gather": User("group", "refused", '{ gather = "{body.k}", until = { count = "2", idle = "1h" } }'),
+    "resequence": User("repeat", "refused", '{ resequence = "{body.n}", key = "{body.k}" }'),
+    "order_by": User("order key", "", target='order_by = "{body.k}"'),
+    "partition_by": User("order key", "", route=SUBSCRIBER, target='order_by = "{source.key}"', to="topic:events"),
+    "business key": User("business key", None, route='keys = { k = "{body.k}" }'),
+}  # fmt: skip
+
+
+def body(spelling: str | None) -> str:
+    return '{"n": 1}' if spelling is None else f'{{"n": 1, "k": {spelling}}}'
+
+
+async def send_all(bus: Harness, spellings: Sequence[str | None]) -> None:
+    for spelling in spellings:
+        await bus.send("r", body(spelling), can_reject=False)
+        await bus.settled()
+
+
+async def effects(user: User, spellings: Sequence[str | None]) -> list[Any]:
+    """The towns or keys of the messages, or the number of messages in each delivery."""
+    async with open_harness(user.config(), files=FILES) as bus:
+        await send_all(bus, spellings)
+        rows = await bus.bus.store.messages()
+        delivered = [json.loads(data) for data in bus.targets["out"].bodies]
+        if refused := [row for row in rows if row.state == "quarantined"]:
+            return [
+                "refused" if row.reason.endswith(("has no value", "is missing")) else row.reason for row in refused
+            ] + delivered
+        if user.shows == "order key":
+            found = await bus.bus.store.with_reader(lambda reader: reader.deliveries())
+            return sorted(row.order_key or "" for row in found if row.target == "out")
+        if user.shows == "business key":
+            return sorted((row.keys.get("k") for row in rows), key=str)
+        return [
+            item["town"] if user.shows == "town" else len(item) if user.shows == "group" else 1 for item in delivered
+        ]
+
+
+@pytest.mark.parametrize("name", USERS)
+async def test_all_spellings_of_a_number_are_one_key_and_a_code_with_zeros_is_another(name: str) -> None:
+    user = USERS[name]
+    spellings = HUNDREDS[:-1] if user.shows in ("repeat", "group") else HUNDREDS
+    found = await effects(user, [*spellings, '"007"', "7"])
+    match user.shows:
+        case "town":
+            assert found[:-2] == [found[0]] * len(spellings)
+            assert found[0] in ("Ulm", {"town": "Ulm"}, ["own", "100"])
+            assert found[-2] in ("Bonn", {"town": "Bonn"}, ["own", "007"])
+            assert found[-1] in ("other", {"town": "other"}, ["own"])
+        case "repeat":
+            assert found == [1, 1, 1]
+        case "group":
+            assert found == [2, 2, 2]
+        case _:
+            assert found == ["007", *["100"] * len(spellings), "7"]
+
+
+@pytest.mark.parametrize("name", USERS)
+async def test_all_spellings_of_no_value_have_one_effect(name: str) -> None:
+    assert await effects(USERS[name], NO_VALUES) == [USERS[name].no_value] * len(NO_VALUES)
+
+
+@pytest.mark.parametrize("name", ["order_by", "business key"])
+async def test_all_spellings_of_true_and_false_are_one_key_each(name: str) -> None:
+    found = await effects(USERS[name], ["false", '"False"', '"FALSE"', "true", '"true"', '"True"', '"TRUE"'])
+    assert found == ["false"] * 3 + ["true"] * 4
+
+
+async def test_an_element_that_would_give_the_empty_key_is_refused() -> None:
+    assert await effects(USERS["once"], ['{"@value": ""}']) == ["refused"]
+
+
+async def test_an_element_with_its_data_in_attributes_has_one_key_in_any_layout() -> None:
+    one, other = await effects(USERS["order_by"], ['{"@value": "7"}', '{"@value": "7", "#text": "\\n "}'])
+    assert one == other != ""
+
+
+async def test_a_placeholder_with_a_default_may_be_empty_in_a_key_of_several() -> None:
+    user = User("repeat", None, route="""once = '{body.n}-{default(body.k, "")}'""")
+    assert await effects(user, [None, "null"]) == [1]
+
+
+async def test_a_repeat_with_another_value_is_still_a_conflict() -> None:
+    async with open_harness(USERS["once of a part"].config(), files=FILES) as bus:
+        for text in ('{"k": 100, "sum": 1.50}', '{"k": 100.0, "sum": "1.5"}', '{"k": 100, "sum": 15}'):
+            await bus.send("r", text)
+            await bus.settled()
+        [held] = await bus.bus.store.messages(state="quarantined")
+        assert held.reason.startswith("conflict")
+        assert len(bus.targets["out"].bodies) == 1
+
+
+MEMBERS = [f"m{number}" for number in range(8)]
+ANY_OF = User(
+    "member", None, to="any",
+    target="".join(f'[target.{name}]\nmemory = "{name}"\n' for name in MEMBERS)
+    + f'[target.any]\nany_of = {json.dumps(MEMBERS)}\nby = "sticky:{{body.k}}"',
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("spellings", [HUNDREDS, NO_VALUES])
+async def test_all_spellings_of_a_key_choose_the_same_member(spellings: list[str | None]) -> None:
+    async with open_harness(ANY_OF.config(), files=FILES) as bus:
+        await send_all(bus, spellings)
+        assert max(len(bus.targets[name].bodies) for name in MEMBERS) == len(spellings)
+
+
+def test_a_delivery_that_an_earlier_release_has_planned_still_chooses_its_member() -> None:
+    template = Environment().compile_template("sticky:{body.k}")
+    assert fill_template(template, AS_KEY, {"body.k": "100.0"}) == "sticky:100.0"
+    assert fill_template(template, AS_KEY, {"body.k": "100.0", "key:body.k": "100"}) == "sticky:100"
+
+
+# From format 1 to format 2, and back
+
+OLD_SPELLINGS = ["100.0", '" 200"', "3E+2", "true", "[4, 5.0]"]
+
+
+@pytest.mark.parametrize("formats", [(1, 2), (2, 1)])
+@pytest.mark.parametrize("name", ["once", "once of a part"])
+async def test_a_stored_key_stops_its_repeat_after_a_change_of_the_format(name: str, formats: tuple[int, int]) -> None:
+    async with open_harness(USERS[name].config(formats[0]), files=FILES) as bus:
+        await send_all(bus, [*OLD_SPELLINGS, "600"])
+        await bus.apply_config(USERS[name].config(formats[1]))
+        await send_all(bus, [*OLD_SPELLINGS, "600"])
+        assert len(bus.targets["out"].bodies) == len(OLD_SPELLINGS) + 1
+        assert await bus.bus.store.messages(state="quarantined") == []
+
+
+async def test_a_key_of_a_route_that_another_route_sends_to_stops_its_repeat_in_format_2() -> None:
+    second = '[route.s]\nfrom = { route = true }\ndo = [{ read = "json" }]\nonce = "{body.k}"\nto = ["out"]'
+    user = User("repeat", None, route=second, to="route:s")
+    async with open_harness(user.config(1), files=FILES) as bus:
+        await send_all(bus, OLD_SPELLINGS)
+        await bus.apply_config(user.config(2))
+        await send_all(bus, OLD_SPELLINGS)
+        assert len(bus.targets["out"].bodies) == len(OLD_SPELLINGS)
+
+
+async def test_an_open_group_takes_its_members_in_format_2() -> None:
+    async with open_harness(USERS["gather"].config(1), files=FILES) as bus:
+        await send_all(bus, OLD_SPELLINGS)
+        await bus.apply_config(USERS["gather"].config(2))
+        await send_all(bus, [*OLD_SPELLINGS, "100.0", "100"])
+        assert [len(json.loads(data)) for data in bus.targets["out"].bodies] == [2] * (len(OLD_SPELLINGS) + 1)
+
+
+async def test_an_open_sequence_goes_on_in_format_2() -> None:
+    async with open_harness(USERS["resequence"].config(1), files=FILES) as bus:
+        for number in (1, 3):
+            await bus.send("r", f'{{"n": {number}, "k": 100.0}}')
+        await bus.settled()
+        await bus.apply_config(USERS["resequence"].config(2))
+        await bus.send("r", '{"n": 2, "k": 100.0}')
+        await bus.settled()
+        assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2, 3]
+
+
+async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
+    async with open_harness(USERS["order_by"].config(1), files=FILES) as bus:
+        bus.targets["out"].answer("500")
+        await bus.send("r", '{"n": 1, "k": 100.0}')
+        await bus.settled()
+        await bus.apply_config(USERS["order_by"].config(2))
+        await bus.send("r", '{"n": 2, "k": 100.0}')
+        assert await bus.run_until_done(3600)
+        assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2]
+
+
+async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
+    [endpoint] = [item for item in ENDPOINTS if item.path == path]
+    response = await endpoint.handler(create_control_bus(bus.bus), request)
+    return [item["keys"]["k"] for item in response["found" if path == "/search" else "messages"]]
+
+
+@pytest.mark.parametrize("typed", ["100", "100.0", "1e2"])
+async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_of_both_formats(typed: str) -> None:
+    async with open_harness(USERS["business key"].config(1), files=FILES) as bus:
+        await send_all(bus, ["100.0", '"0100"'])
+        assert await found_at(bus, "/messages", key=typed) == (["100.0"] if typed == "100.0" else [])
+        await bus.apply_config(USERS["business key"].config(2))
+        await send_all(bus, ["100.0"])
+        assert await found_at(bus, "/messages", key=f"k={typed}", actor="ada") == ["100", "100.0"]
+        assert await found_at(bus, "/search", q=typed) == ["100", "100.0"]
+        await call(bus, "hold", subject="k=100.00", name="case-1", reason="lawsuit")
+        assert (await call(bus, "erase", subject=f"k={typed}"))["counts"]["messages"] == 0
+        await call(bus, "release", name="case-1", reason="ended")
+        await finish(bus)
+        assert await found_at(bus, "/messages", key=typed) == []
+        assert await found_at(bus, "/messages", key="0100") == ["0100"]
+
+
+@pytest.mark.parametrize("name", ["once", "once of a part"])
+async def test_format_1_keeps_two_spellings_apart_and_notes_only_the_second(name: str) -> None:
+    async with open_harness(USERS[name].config(1), files=FILES) as bus:
+        await send_all(bus, ['"1.1"', '"10.50"', '"10.50"'])
+        assert bus.bus.services.format.noted == {}
+        await send_all(bus, ['"1.10"'])
+        assert list(bus.bus.services.format.noted) == [("keys of messages", "{body.k}")]
+        assert len(bus.targets["out"].bodies) == 3
+
+
+async def test_a_waiting_sender_gets_the_reply_that_names_its_key_in_another_spelling() -> None:
+    text = f"""{HEAD.replace("FORMAT", "2")}
+[route.r]
+from = {{ http = "POST /r", reply = {{ from = "route:confirmed", timeout = "20s" }} }}
+do = [{{ read = "json" }}]
+keys = {{ k = "{{body.k}}" }}
+to = ["out"]
+[route.confirmed]
+from = {{ http = "POST /confirmed" }}
+do = [{{ read = "json" }}, {{ answers = "{{body.k}}" }}]
+"""
+    async with open_harness(text, files=FILES) as bus:
+        sender = asyncio.ensure_future(bus.send("r", body("100.0")))
+        await until(lambda: bus.targets["out"].bodies)
+        await bus.send("confirmed", body('" 1e2"'))
+        reply = (await sender).reply
+        assert reply is not None
+        assert json.loads(reply.body)["k"] == " 1e2"

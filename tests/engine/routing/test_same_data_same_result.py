@@ -1,0 +1,393 @@
+"""One order goes through each format and spelling, and then through each operator, function, table, key and writer, on
+a bus outside UTC. The results agree, or there is a refusal."""
+
+import asyncio
+import json
+from functools import cache
+from itertools import islice, product
+
+import pytest
+from support.spelt_orders import READS, ZONE, make_order, spell_order
+
+from esb.admin.dry_run.replan import open_replanner
+from esb.clock import SystemClock
+from esb.config.loader import load
+from esb.config.sections.expressions import build_environment
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.records import NewBody
+from esb.errors import MessageError
+from esb.expressions import Environment, ExpressionProblems, Optional
+from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.value_arithmetic import CEL_FUNCTIONS
+from esb.expressions.value_codegen import COMPARISONS
+from esb.message.message import Headers, Message, MessageScope
+from esb.message.value_rules import key_of
+from esb.plugin.registry import load_plugins
+from esb.plugin.watchdog import Watchdog
+
+REGISTRY = load_plugins()
+SEEDS = range(6)
+ROW = "body.rows[0]"
+HEAD = f'esb = 2\n[bus]\ntime_zone = "{ZONE}"\n[defaults]\nowner = "team@example.org"\n'
+REFUSED = object()
+
+
+def message_of(data, route="r"):
+    return Message(
+        uid="0197713f-2f60-7a3c-9b1e-5d0c2f8e4a71",
+        route=route,
+        accepted_at=1.8e9,
+        body=data,
+        raw=data,
+        headers=Headers(),
+    )
+
+
+@cache
+def documents():
+    """Each order with all its spellings."""
+    return [
+        [(format, spell_order(make_order(seed), format, turn)) for format in READS for turn in range(2)]
+        for seed in SEEDS
+    ]
+
+
+def route(name, format, steps, more="", to='to = ["out"]\n'):
+    return (
+        f'[route.{name}-{format}]\nfrom = {{ memory = "{name}-{format}" }}\ndo = [{READS[format]}, {steps}]\n{to}{more}'
+    )
+
+
+# -- operators and functions
+
+
+@pytest.fixture(scope="module")
+def bus(tmp_path_factory):
+    """The environment of a bus, and the scopes of all spellings of each order."""
+    folder = tmp_path_factory.mktemp("bus")
+    (folder / "routes.toml").write_text(HEAD)
+    config = load(folder / "routes.toml", REGISTRY)
+
+    async def read():
+        async with BusServices(config, REGISTRY, SystemClock()) as services:
+            return [[scope_of(services, format, data) for format, data in spellings] for spellings in documents()]
+
+    return build_environment(config, REGISTRY), asyncio.run(read())
+
+
+def scope_of(services, format, data):
+    name, options = ("csv", {"delimiter": ";", "decimal": ","}) if format == "comma" else (format, {})
+    codec = services.codec(name, options)
+    tree = codec.decode(data).tree
+    message = message_of(data).with_(body=tree.get("Order", tree), format=name, codec=codec)
+    return MessageScope(message, {}, services.zone)
+
+
+def plain(value, mark):
+    """A copied value keeps its spelling, so results are compared by their keys."""
+    if type(value) is Optional:
+        return plain(value.value, mark)
+    if isinstance(value, list):
+        return [plain(item, mark) for item in value]
+    if isinstance(value, dict) and "#text" not in value and "@xsi:nil" not in value:
+        return {plain(key, mark): found for key, item in value.items() if (found := plain(item, mark))}
+    return key_of(value, mark)
+
+
+def outcome(program, scope):
+    try:
+        return plain(program.evaluate(scope), scope.decimal_mark)
+    except MessageError:
+        return REFUSED
+
+
+def check_agreement(bus, text, *, with_blanks=True):
+    """Returns whether the expression has given a result. Only a field without a value may be refused in one spelling and
+    not in another. A function of texts sees the letters of a blank, so it is tried without `with_blanks`."""
+    environment, orders = bus
+    try:
+        program = environment.compile(text)
+    except ExpressionProblems:
+        return False
+    has_result = False
+    for spellings in orders:
+        scopes = [
+            scope for scope in spellings if with_blanks or "note" not in text or "'note': ' '" not in str(scope["body"])
+        ]
+        outcomes = [outcome(program, scope) for scope in scopes]
+        results = [found for found in outcomes if found is not REFUSED]
+        counted = results if "note" in text else outcomes
+        different = [
+            (scope["body"], found)
+            for scope, found in zip(scopes, outcomes, strict=True)
+            if found in counted and found != counted[0]
+        ]
+        assert not different, f"{text} gives {counted[0]!r}, but {different[0][1]!r} for {different[0][0]}"
+        has_result |= bool(results)
+    return has_result
+
+
+def fields(*names):
+    return [f"{ROW}.{name}" for name in names]
+
+
+NUMBERS = [*fields("price", "qty", "limit"), "100", "19.5", f"decimal({ROW}.limit)"]
+TEXTS = [*fields("name", "code", "zip"), '"DE"', '"1"']
+TIMES = [*fields("day", "time"), "today", "now", 'timestamp("2026-10-21T00:00:00Z")']
+NOTE = f"{ROW}.note"
+
+
+@pytest.mark.parametrize("operator", sorted(COMPARISONS))
+def test_a_comparison_does_not_depend_on_the_spelling(bus, operator):
+    groups = [[*NUMBERS, '"100"'], TEXTS[:2] + TEXTS[3:4], [*TIMES, '"2026-10-21"']]
+    groups += (
+        [[f"{ROW}.rush", "true", "false"], [f"{ROW}.zip", '"10115"', "10115"]]
+        if "=" in operator[0] or operator in ("!=", "in")
+        else []
+    )
+    for group in groups:
+        pairs = [pair for pair in product([*group, NOTE, '""'], repeat=2) if ROW in "".join(pair)]
+        texts = [f"{left} in [{right}]" if operator == "in" else f"{left} {operator} {right}" for left, right in pairs]
+        assert sum(check_agreement(bus, text) for text in texts) > len(texts) / 2
+
+
+@pytest.mark.parametrize("operator", CEL_FUNCTIONS)
+def test_a_calculation_does_not_depend_on_the_spelling(bus, operator):
+    for left, right in product(NUMBERS, repeat=2):
+        if ROW in left + right and not (operator == "+" and left.startswith(ROW) and right.startswith(ROW)):
+            assert check_agreement(bus, f"{left} {operator} {right}"), (left, right)
+            assert check_agreement(bus, f"default({NOTE} {operator} {right}, -{left})")
+    for time in TIMES[:2] if operator in "+-" else ():
+        assert check_agreement(bus, f'{time} {operator} duration("336h")')
+        assert check_agreement(bus, f"{time} - {TIMES[0]}")
+
+
+def column(name):
+    return f"body.rows.map(r, r.{name})"
+
+
+LISTS = [column("price"), column("plant"), column("day"), column("name"), f"[{ROW}.price, {NOTE}]"]
+MAPS = [f'{{"a": {ROW}.price, "b": {ROW}.name}}']
+ARGUMENTS = {
+    "string": TEXTS[:3], "int": [f"{ROW}.qty"], "decimal": NUMBERS[:2], "list": LISTS, "map": MAPS, "timestamp": TIMES[:2],
+    "bool": [f"{ROW}.rush"], "optional_type": [f"{ROW}.?price", f"{ROW}.?note"], "dyn": [f"{ROW}.price", f"{ROW}.name"],
+}  # fmt: skip
+"""The fields that a function gets for each type that it declares."""
+CALLS = {
+    "bool": [f"{ROW}.rush"],
+    "int": [f"{ROW}.qty"],
+    "uint": [f"{ROW}.qty"],
+    "duration": [f"{ROW}.qty"],
+    "string": [f"{ROW}.zip", f"{ROW}.code", f"timestamp({ROW}.time)", f"round({ROW}.price, 2)", NOTE],
+    "timestamp": TIMES[:2],
+    "type": [f"decimal({ROW}.price)"],
+    "size": ["body.rows.map(r, r.name)", f"{ROW}.name", f"{ROW}.zip"],
+    "reverse": [column("price"), f"string({ROW}.zip)"],
+    "join": [f'{column("zip")}, "-"'],
+    "min": LISTS,
+    "max": LISTS,
+    "format": [f'"%.2f %d %s%s", [{ROW}.price, {ROW}.qty, {ROW}.name, {NOTE}]'],
+    "formatNumber": [f'{ROW}.price, "#,##0.00", ".", "_"'],
+    "date": [f'{ROW}.day, "%Y-%m-%d"', f'{ROW}.time, "%Y-%m-%dT%H:%M:%S%z"'],
+    "formatDate": [f'{time}, "%d.%m.%Y %H:%M"' for time in TIMES[:2]],
+    "translate": [
+        f'{ROW}.plant, {{"100": "Ulm", "200": "Aue"}}',
+        f'{ROW}.code, {{"7": "no", "100": "no"}}, "other"',
+        f'{NOTE}, {{"a": 1}}, "other"',
+    ],
+    "phone": [f'"030 " + {ROW}.zip, "DE"'],
+    "iban": [f'"DE89370400440532013000" + default({NOTE}, "")'],
+    "unhex": [f"hex({ROW}.zip)"],
+    "base64.decode": [f"base64.encode({ROW}.zip)"],
+    "isBlank": [NOTE, f"{ROW}.qty"],
+    "optional.none": [""],
+    "optional.ofNonZeroValue": [NOTE, f"{ROW}.price"],
+    "optional.unwrap": [f"[{ROW}.?price, {ROW}.?note]"],
+    "slice": [f"{column('price')}, 0, min([{ROW}.qty, 1])"],
+    "lists.indexOf": [f"{column('plant')}, {ROW}.plant"],
+    "parseJson": [f"toJson({ROW}.name)"],
+    "toJson": [f"round({ROW}.price, 2)"],
+    "parseXml": [f'"<a>" + {ROW}.zip + "</a>"'],
+    "toXml": [f'{{"a": {ROW}.zip}}'],
+    "formatHl7Time": [f"timestamp({ROW}.time)"],
+    "hl7Field": [f"string({ROW}.zip)"],
+}
+"""The arguments of the functions for which their declared types do not say enough."""
+OF_ONE_FORMAT = ("edi", "hl7", "xpath")
+"""These read the paths or the times of their own format, and have its tests."""
+FUNCTIONS = Environment(REGISTRY.functions).functions
+
+
+def calls_of(function):
+    if function.name in CALLS:
+        return CALLS[function.name]
+    if function.has_key:
+        return [
+            f"body.rows, r, {key}" for key in ("r.price", "r.plant", "r.day", "r.time", "r.note", "[r.plant, r.qty]")
+        ]
+    count = len(function.argument_types) if function.min_arguments < 0 else max(function.min_arguments, 1)
+    choices = [arguments_for(function, function.accepted_types(place)) for place in range(count)]
+    return [", ".join(arguments) for arguments in islice(product(*choices), 30)]
+
+
+def arguments_for(function, accepted):
+    """A function that makes a text of its argument gets codes, since an amount keeps its digits in a text."""
+    if "timestamp" in accepted and "day" in accepted and "bytes" not in accepted:
+        return ARGUMENTS["timestamp"]
+    is_of_texts = "string" in accepted and (function.result_type == "string" or "decimal" not in accepted)
+    kinds = ["string"] if is_of_texts else [kind for kind in ARGUMENTS if kind in accepted - {"string"}]
+    kinds = ["int"] if "uint" not in accepted and "decimal" in accepted else kinds
+    return [argument for kind in kinds for argument in ARGUMENTS[kind]] + ([NOTE] if "dyn" not in accepted else [])
+
+
+@pytest.mark.parametrize("name", [name for name in FUNCTIONS if name in CALLS or not name.startswith(OF_ONE_FORMAT)])
+def test_a_function_does_not_depend_on_the_spelling(bus, name):
+    """A new function is called with fields of the types that it declares. If it refuses all, add it to CALLS."""
+    takes_texts = name not in CALLS and "string" in "".join(FUNCTIONS[name].argument_types)
+    results = [
+        check_agreement(bus, f"{name}({given})", with_blanks=not takes_texts) for given in calls_of(FUNCTIONS[name])
+    ]
+    assert any(results)
+
+
+LOOPS = {
+    "optMap": f"{ROW}.?price.optMap(p, p * 2)",
+    "optFlatMap": f"{ROW}.?price.optFlatMap(p, {ROW}.?note)",
+    "map": "body.rows.map(r, r.price * r.qty)",
+    "transformList": "body.rows.transformList(i, r, [i, r.price])",
+    "transformMap": f"{MAPS[0]}.transformMap(k, v, v == 100)",
+    "transformMapEntry": "body.rows.transformMapEntry(i, r, {r.day: r.price})",
+    "reduce": "body.rows.reduce(sum, r, 0, sum + r.price)",
+    "accumulate": "body.rows.accumulate(sum, r, 0, sum + r.price)",
+    "filter": "body.rows.filter(r, r.price > r.limit || has(r.note)).map(r, r.day)",
+}
+
+
+@pytest.mark.parametrize("name", LOOP_FORMS)
+def test_a_loop_does_not_depend_on_the_spelling_or_the_number_of_lines(bus, name):
+    assert check_agreement(bus, LOOPS.get(name, f"body.rows.{name}(r, r.price > r.limit || r.rush)"))
+
+
+# -- tables, keys and writers
+
+FILES = {
+    "plants.csv": "code,town\n100,Ulm\n200,Aue\n",
+    "terms.csv": "price,day,note,plant,terms\n> 500,,,,large\n,<= 2026-10-20,,100,early\n,,<= 2026-12-31,,never\n,,,,usual\n",
+    "routing.csv": "key,to\n100,out\n200,other\n300,other\n",
+}
+TABLES = f"""
+[lookup.plants]
+csv = "plants.csv"
+key = "code"
+value = "town"
+[decision.terms]
+csv = "terms.csv"
+when = {{ price = '{ROW}.price', day = '{ROW}.day', note = '{NOTE}', plant = '{ROW}.plant' }}
+[target.out]
+memory = "out"
+order_by = "{{local.plant}}"
+[target.other]
+memory = "other"
+[map.order]
+town = 'lookup("plants", {ROW}.plant)'
+terms = 'local.terms.terms'
+lines = {{ each = 'body.rows', map = "line" }}
+[map.line]
+net = 'round(item.price * item.qty * 100 / 119, 2)'
+credit = 'round(-item.price * 0, 2)'
+over = 'item.price > item.limit'
+due = 'addDays(item.day, 14)'
+shipped = 'plainDate(item.time)'
+time = 'timestamp(item.time)'
+zip = 'padLeft(item.zip, 6, "0")'
+note = 'default(item.note, "none")'
+"""
+BEFORE = f"""{{ set = {{ "local.plant" = '{ROW}.plant' }} }}, {{ decide = "terms", into = "local.terms" }}"""
+AS_ROWS = """{ map = "order" }, { set = { body = 'body.lines' } }"""
+WRITES = {
+    "json": '{ map = "order" }, { write = "json" }',
+    "yaml": '{ map = "order" }, { write = "yaml" }',
+    "msgpack": '{ map = "order" }, { write = "msgpack" }',
+    "xml": '{ map = "order" }, { write = "xml", root = "Order" }',
+    "jsonl": f'{AS_ROWS}, {{ write = "jsonl" }}',
+    "csv": f'{AS_ROWS}, {{ write = "csv", delimiter = ";", decimal = ",", columns = ["net", "credit", "over", "due", "shipped", "time", "zip", "note"] }}',
+    "xlsx": f'{AS_ROWS}, {{ write = "xlsx", columns = ["net", "credit", "over", "due", "shipped", "time", "zip", "note"] }}, {{ read = "xlsx" }}, {{ write = "json" }}',
+    "form": """{ map = "order" }, { set = { body = 'body.lines[0]' } }, { write = "form" }""",
+    "template": """{ map = "order" }, { template = "text", text = '{body.town}{each body.lines} {item.net} {item.due} {item.time}{end}' }""",
+}
+KEYS = (
+    f"""once = "{{{ROW}.plant}}/{{{ROW}.price}}"\nkeys = {{ plant = "{{{ROW}.plant}}", code = "{{{ROW}.code}}" }}\n"""
+)
+
+
+def planned(planner, data):
+    plan = planner.plan(message_of(data, planner.spec.name), NewBody(data=data, size=len(data)))
+    assert plan.message.state == "open", (plan.message.reason, data)
+    sent = [(one.target, one.order_key, one.body and one.body.data) for one in plan.message.deliveries]
+    return sent, plan.key, json.dumps(plan.message.keys, sort_keys=True)
+
+
+async def results_of(folder, routes):
+    """For each order the set of the results of its spellings."""
+    (folder / "lookups").mkdir()
+    for name, text in FILES.items():
+        (folder / "lookups" / name).write_text(text)
+    (folder / "routes.toml").write_text(HEAD + TABLES + "".join(routes))
+    async with open_replanner(load(folder / "routes.toml", REGISTRY), REGISTRY, SystemClock(), Watchdog(5.0)) as rerun:
+        return [
+            {repr(planned(rerun.planners[f"r-{format}"], data)) for format, data in spellings}
+            for spellings in documents()
+        ]
+
+
+@pytest.mark.parametrize("writer", WRITES)
+async def test_tables_and_a_writer_give_the_same_bytes_for_each_spelling(tmp_path, writer):
+    results = await results_of(tmp_path, [route("r", format, f"{BEFORE}, {WRITES[writer]}") for format in READS])
+    assert [len(found) for found in results] == [1] * len(SEEDS), max(results, key=len)
+    assert len(set.union(*results)) == len(SEEDS)
+
+
+async def test_keys_and_a_routing_table_are_the_same_for_each_spelling(tmp_path):
+    cases = 'cases = { table = "routing.csv", on = "local.plant" }\n'
+    routes = [
+        route(
+            "r",
+            format,
+            f"{BEFORE}, {WRITES['json']}",
+            KEYS.replace("body", "body.Order" if format == "xml" else "body"),
+            cases,
+        )
+        for format in READS
+    ]
+    results = await results_of(tmp_path, routes)
+    assert [len(found) for found in results] == [1] * len(SEEDS), max(results, key=len)
+    assert {"'out'" in min(found) for found in results} == {True, False}
+
+
+@pytest.mark.parametrize(
+    "value", ["item.price * var.rate", "decimal(string(item.price * 1.5))", "item.price * item.many"]
+)
+@pytest.mark.parametrize("version", [1, 2])
+async def test_the_decimal_comma_of_a_file_is_not_used_for_other_texts(tmp_path, version, value):
+    text = (
+        value
+        if version == 2
+        else value.replace("item.price", "decimal(item.price)")
+        .replace("var.rate", "decimal(var.rate)")
+        .replace("item.many", "decimal(item.many)")
+    )
+    maps = f"""[var]\nrate = "1.075"\n[target.out]\nmemory = "out"\n[map.line]\nx = '{text}'\n"""
+    steps = """{ map = "line", each = 'body.rows' }, { write = "json" }"""
+    (tmp_path / "routes.toml").write_text(
+        HEAD.replace("esb = 2", f"esb = {version}") + maps + route("r", "comma", steps)
+    )
+    data = b"price;many\n4,50;1.000\n"
+    async with open_replanner(
+        load(tmp_path / "routes.toml", REGISTRY), REGISTRY, SystemClock(), Watchdog(5.0)
+    ) as rerun:
+        plan = rerun.planners["r-comma"].plan(message_of(data), NewBody(data=data, size=len(data)))
+    is_refused = version == 2 and "many" not in value
+    assert ("is not from the file" in (plan.message.reason or ""), bool(plan.message.deliveries)) == (
+        is_refused,
+        not is_refused,
+    )

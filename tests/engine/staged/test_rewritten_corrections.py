@@ -1,0 +1,176 @@
+"""A corrected file sends no row twice, also when a spreadsheet has rewritten its good rows."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from support import held_items
+
+from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.loader import load
+from esb.features.workers.ownership import group_routes
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Harness, open_harness, write_config
+
+CONFIG = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "csv" }, { split = "rows" }, { set = { "body.n" = "int(body.n)" } }, { write = "json" }]
+to = ["erp"]
+"""
+
+
+def rows(cell: str, second: str = "6", ids: str = "abcd") -> str:
+    """A file whose column x is `cell`, with the number of the row for #. `second` is the n of its second row."""
+    lines = [f"{id},{second if at == 2 else 5},{cell.replace('#', str(at))}\n" for at, id in enumerate(ids, 1)]
+    return "id,n,x\n" + "".join(lines)
+
+
+async def drop(bus: Harness, text: str, name: str = "orders.csv") -> None:
+    await bus.send("orders", text, about={"name": name, "path": f"drop/{name}", "size": len(text)})
+    await bus.advance(1)
+    assert (await bus.bus.store.check_accounting()).balanced
+
+
+def sent(bus: Harness) -> str:
+    return "".join(sorted(json.loads(body)["id"] for body in bus.targets["erp"].bodies))
+
+
+async def parked(bus: Harness) -> list[str]:
+    return [letter.reason for letter in await held_items.found(bus.bus.store, "parked")]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("x#", '"x#"'),
+        ("0012#", "12#"),
+        ("#.50", '"#,5"'),
+        ("#234.5", '"#,234.50"'),
+        ("#234", "#.234"),
+        ("#", "#.00"),
+        ("2027-01-0#", "0#.01.2027"),
+        ("2027-01-0#T08:15:30", "1/#/27 8:15"),
+        ("true", "TRUE"),
+        (" x# ", "x#"),
+        ("+4930#", "4930#"),
+    ],
+)
+@pytest.mark.slow
+async def test_rewritten_rows_are_recognised_by_their_values(before: str, after: str) -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows(before, "many"))
+        await drop(bus, rows(after), "mended.csv")
+        assert (sent(bus), len(await parked(bus))) == ("abcd", 4)
+
+
+async def test_a_correction_with_another_separator_is_quarantined() -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows("#", "many"))
+        await drop(bus, rows("#").replace(",", ";"))
+        reasons = [letter.reason for letter in await held_items.found(bus.bus.store, "quarantine")]
+        assert (sent(bus), sum('delimiter = ";"' in reason for reason in reasons)) == ("acd", 1)
+
+
+async def test_a_fault_in_the_first_chunk_of_a_long_file_is_remembered_by_values() -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows("0#", "many", "a" * 210))
+        await drop(bus, rows("#", ids="a" * 210))
+        assert len(sent(bus)) == 210
+
+
+async def test_rows_that_are_only_alike_are_never_dropped() -> None:
+    async with open_harness(f'{CONFIG}duplicate = "drop"') as bus:
+        await drop(bus, rows("0#", "many"))
+        await drop(bus, rows("#"))
+        assert (sent(bus), len(await parked(bus))) == ("abcd", 4)
+
+
+async def test_rewritten_rows_of_a_file_that_was_cut_off_are_not_sent_again() -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows("0#", ids="ab") + '"c,5')
+        await drop(bus, rows("#"))
+        assert sent(bus) == "abcd"
+
+
+@pytest.mark.slow
+async def test_a_correction_is_recognised_by_its_name_among_many_faulty_files() -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows("400638133393#", "many"))
+        for number in range(10):
+            await drop(bus, f"id,n\n,{number}\n,many\n", f"{number}.csv")
+        await drop(bus, rows("4.00638E+12"))
+        assert sent(bus) == "acd"
+
+
+@pytest.mark.parametrize("policy", ["", 'duplicate = "drop"'])
+@pytest.mark.parametrize(
+    ("before", "again"),
+    [
+        ("400638133393#", rows("4.00638E+12")),
+        ("#-2", rows("0#. Feb")),
+        ("#.500", rows("#.5")),
+        ("Jäger", rows("J?ger")),
+        ("#", rows("#").replace("a,5", "a,9")),
+        ("#", rows("#").replace("a,5,1\n", "") + "a,9,1\n"),
+    ],
+    ids=["long number", "date", "three places", "letters", "edited", "edited and moved"],
+)
+@pytest.mark.slow
+async def test_an_unclear_correction_is_parked_until_it_is_released(before: str, again: str, policy: str) -> None:
+    async with open_harness(CONFIG + policy) as bus:
+        await drop(bus, rows(before, "many"))
+        await drop(bus, again)
+        reasons = await parked(bus)
+        assert (sent(bus), len(reasons)) == ("acd", 4)
+        assert all("'orders.csv'" in reason and "except row 2" in reason and "release" in reason for reason in reasons)
+        await held_items.release(bus.bus.store, "parked", Selection(), OperatorAction(what="test"))
+        bus.bus.outbound.wake()
+        await bus.settled()
+        assert sent(bus) == "aabccdd"
+        await drop(bus, again)  # the operator has decided, so the next file of this kind is a new one
+        assert await parked(bus) == []
+
+
+async def test_rows_that_were_parked_as_unclear_are_not_dropped_as_repeats() -> None:
+    async with open_harness(f'{CONFIG}duplicate = "drop"') as bus:
+        await drop(bus, rows("#", "many"))
+        changed = rows("#", ids="abcde").replace("a,5", "a,9")
+        await drop(bus, changed + '"f,5')
+        await drop(bus, changed + "f,5,6\n")
+        assert [row for row in await bus.bus.store.messages() if row.state == "dropped"] == []
+        assert sent(bus).replace("f", "") == "acd"
+
+
+@pytest.mark.parametrize(
+    ("before", "today"),
+    [
+        ("#", rows("#", ids="efgh")),
+        ("2027-01-01", rows("2027-01-02")),
+        ("#.50", rows("#.75")),
+        ("1#", rows("1#0")),
+        ("#", rows("#", ids="afgh")),
+        ("#", rows("#", "many").replace("a,5", "a,9") + "e,5,5\n"),
+    ],
+    ids=["other rows", "other day", "other prices", "tenfold", "one in common", "same fault"],
+)
+@pytest.mark.slow
+async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: str) -> None:
+    async with open_harness(CONFIG) as bus:
+        await drop(bus, rows(before, "many"))
+        await drop(bus, today)
+        assert (len(sent(bus)), await parked(bus)) == (7, [])
+
+
+@pytest.mark.parametrize(("source", "has_owner"), [('file = "drop"', True), ('http = "POST /orders"', False)])
+def test_one_worker_splits_all_files_of_a_route(tmp_path: Path, source: str, has_owner: bool) -> None:
+    config = load(write_config(tmp_path, CONFIG.replace('memory = "orders"', source), {}), load_plugins())
+    assert ("orders" in group_routes(config)) == has_owner

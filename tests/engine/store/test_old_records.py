@@ -1,0 +1,61 @@
+"""The accounting and the log of actions after years: bounded, and still true."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+from support.store_builders import NOW, accept, check_books, opened, rows_of, settle
+
+from esb.admin.store import config_history, dead_letters
+from esb.admin.store.config_history import Plan
+from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.last_messages import LastMessage, read_last_messages
+from esb.clock import VirtualClock
+from esb.config.model import Retention
+from esb.engine.store import old_records
+from esb.plugin.option_types import Duration
+
+DAY = 86400.0
+
+
+async def test_very_old_days_become_one_sum_except_the_last_day_and_days_with_a_message(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        for day in range(5):
+            stored = await accept(store, "erp", accepted_at=clock.now())
+            await settle(store, stored.deliveries[0], "dead" if day == 2 else "delivered")
+            clock.advance(DAY)
+        clock.advance(731 * DAY)
+        await store.run_maintenance({})
+        first = int(NOW // DAY)
+        days = rows_of(tmp_path, "SELECT hour / 24, n FROM account WHERE entry = 'accepted' ORDER BY 1")
+        assert days == [(0, 3), (first + 2, 1), (first + 4, 1)]
+        await check_books(store)
+        for day in range(5):
+            assert (await store.check_accounting(NOW + day * DAY)).balanced
+        assert await store.query(read_last_messages, ["orders"]) == {"orders": LastMessage((first + 4) * DAY, False)}
+
+
+async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_people(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 3)
+    monkeypatch.setattr(old_records, "CHUNK_ACTIONS", 4)
+    clock = VirtualClock(NOW)
+    counts = "SELECT what, count(*) FROM action WHERE what <> 'retention' GROUP BY 1 ORDER BY 1"
+    async with opened(tmp_path, clock) as store:
+        for number, what in enumerate(["approve", "apply", *["lookup"] * 30]):
+            plan = Plan(str(number), str(number + 1))
+            await store.write(partial(config_history.save_plan, plan=plan, act=OperatorAction(what=what)))
+        for _ in range(10):
+            await store.write(partial(dead_letters.log_action, act=OperatorAction(what="view"), thing="message"))
+        clock.advance(731 * DAY)
+        await store.run_maintenance({"orders": Retention(journey=Duration(800 * DAY))})
+        assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 30), ("view", 10)]
+        clock.advance(70 * DAY + old_records.ACTIONS_STEP_S)
+        await store.run_maintenance({})
+        assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21)]
+        assert rows_of(tmp_path, "SELECT count(*) FROM definition") == [(23,)]
+        assert len(await store.query(config_history.history)) == 22

@@ -1,0 +1,89 @@
+"""Frequent queries stay quick with any backlog: none scans a whole table."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.store_builders import opened
+
+from esb.admin.store import dead_letter_queries, message_queries, probe_messages
+from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
+from esb.engine.store import retention
+from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
+from esb.engine.store.store import Store
+
+QUERIES: dict[str, str] = {
+    "the rows due for a lane": engine_queries._DUE,
+    "the next due time": engine_queries._NEXT_DUE,
+    "the oldest that waits": engine_queries._OLDEST,
+    "what is planned halfway": engine_queries._OPEN,
+    "what stands in front of a step": engine_queries._STAGED,
+    "messages that go on": continuation._PARENTS,
+    "whom they still ask": continuation._ASKED,
+    "what they were answered": step_requests._READ_ANSWERS,
+    "what they have asked": step_requests._SENT,
+    "what they ask no more": step_requests._LEFT,
+    "the round of a key": aggregates._FIND,
+    "rounds whose time has come": aggregates._READ_DUE,
+    "the next time of a round": aggregates._NEXT,
+    "what a round keeps": aggregates._ITEMS,
+    "parts under way": aggregates._UNPLANNED_PART,
+    "parts that never came": aggregates._LOST,
+    "rejected parts": engine_queries._REJECTED,
+    "a delivery with its bytes": transaction._READ,
+    "a key in the ledger": idempotency._FIND,
+    "the keys of pruned messages": idempotency._END_OF_KEYS,
+    "the source ids of pruned messages": idempotency._END_OF_SOURCE_IDS,
+    "the keys of pruned parts": part_keys._BEFORE_PRUNING,
+    "the entries that get a reply": idempotency._REPLY,
+    "what a target got of a family": replies._CAME_TO,
+    "what was set aside of a family": replies._SET_ASIDE,
+    "the family of a probe": probe_messages._FAMILY,
+    "a faulty file": faulty_files._READ,
+    "a faulty file that changes": faulty_files._REWRITE,
+    "who stands in a line": ordering._BEFORE,
+    "the head of a line": ordering._NEXT,
+    "who stands on a slip": ordering._BEFORE_ON_SLIP,
+    "the next stop of a slip": ordering._NEXT_ON_SLIP,
+    "parking a line": ordering._PARK,
+    "settling in bulk": lifecycle._WITH_ONE_NOTE,
+    "settling with several notes": lifecycle._WITH_NOTES,
+    "closing in bulk": lifecycle._DONE,
+    "closing with several deliveries": lifecycle._SHRINK,
+    "settling one": lifecycle._FOUND,
+    "held deliveries": f"{dead_letter_queries._DELIVERIES} AND d.id > :after ORDER BY d.id LIMIT 1",
+    "held messages": f"{dead_letter_queries._MESSAGES} AND m.id > :after ORDER BY m.id LIMIT 1",
+    "groups of deliveries": f"{dead_letter_queries._DELIVERY_GROUPS} GROUP BY 1, 2",
+    "groups of messages": f"{dead_letter_queries._MESSAGE_GROUPS} GROUP BY 1, 2",
+    "a message by its key": f"{message_queries.MESSAGE} WHERE {message_queries._TERMS['key']} ORDER BY m.id DESC LIMIT 1",
+    "bodies that may go": retention._WITH_BODY,
+    "journeys that may go": retention._WITHOUT_BODY,
+    "held ones that may go": retention._HELD_MESSAGES,
+    "parts left": retention._PARTS,
+    "parts with bodies left": retention._PARTS_WITH_BODY,
+    "the bodies of messages": retention._BODIES,
+}
+
+
+async def plan(store: Store, query: str) -> list[str]:
+    given: Any = defaultdict(lambda: None) if ":" in query.replace("'", "") else (None,) * query.count("?")
+    rows = await store.query(lambda db: db.execute(f"EXPLAIN QUERY PLAN {query}", given).fetchall())
+    return [row[3] for row in rows]
+
+
+@pytest.mark.parametrize("name", QUERIES)
+async def test_no_query_of_the_hot_path_scans_a_table(tmp_path: Path, name: str) -> None:
+    async with opened(tmp_path) as store:
+        steps = await plan(store, QUERIES[name])
+        tables = ("message", "delivery", "body", "ledger", "attempt")
+        assert [step for step in steps if step.split(" USING ")[0] in {f"SCAN {table}" for table in tables}] == []
+        assert [step for step in steps if step in {"SCAN d", "SCAN m", "SCAN p", "SCAN b", "SCAN l"}] == []
+        assert steps
+
+
+async def test_the_check_notices_a_table_scan(tmp_path: Path) -> None:
+    async with opened(tmp_path) as store:
+        assert "SCAN delivery" in await plan(store, "SELECT * FROM delivery WHERE size > ?")

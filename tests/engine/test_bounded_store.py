@@ -1,0 +1,230 @@
+"""Under steady traffic no table of the store grows for ever (R10)."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import pytest
+from support.subject_bus import call
+
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.monitoring.status import read_status
+from esb.admin.request_parsing import NotFound
+from esb.admin.store import config_history, dead_letters
+from esb.admin.store.config_history import Plan
+from esb.admin.store.dead_letters import OperatorAction
+from esb.config.loader import load
+from esb.engine.ingress.source_runner import source_id_lifetimes
+from esb.engine.store import old_records, source_ids
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.retention import count_used_bytes
+from esb.features.cluster.store import broker_sent, cluster_keys
+from esb.features.cluster.store.cluster_keys import ClusterKey
+from esb.features.drafts import queries as drafts
+from esb.features.tables import table_history
+from esb.plugin.interfaces import Reply
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Harness, open_config_harness, write_config
+
+HOUR, DAY = 3600.0, 86400.0
+ROUND_S, ROUNDS_A_YEAR = 73 * DAY, 5
+UNUSED_TABLES = {"timer", "conversion", "store_key"}
+"""An encrypted store has one row in `store_key`; `conversion` has one while it is converted."""
+BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
+CONFIG = f"""{BEGIN}retain = {{ dead = "30d" }}
+[target.erp]
+memory = "erp"
+[target.faulty]
+memory = "faulty"
+[target.catalogue]
+http = "GET http://127.0.0.1:1/products/{{body}}"
+[target.old]
+memory = "old"
+[target.new]
+memory = "new"
+[target.both]
+any_of = ["old", "new"]
+by = "share:{{body.id}}"
+shares = {{ new = "100%" }}
+compare = true
+[route.orders]
+from = {{ memory = "orders" }}
+do = [{{ read = "json" }}, {{ enrich = "catalogue", with = "{{body.id}}", into = "body.product" }}, {{ write = "json" }}]
+once = "{{header['id']}}"
+keys = {{ order = "{{body.id}}" }}
+to = ["both", "topic:order.created"]
+[route.billing]
+from = {{ topic = "order.*" }}
+to = ["erp"]
+[route.lines]
+from = {{ memory = "lines" }}
+do = [{{ read = "json" }}, {{ split = "body.lines" }}, {{ gather = "{{body.order}}", until = {{ idle = "1h" }} }}]
+to = ["erp"]
+[target.partner]
+memory = "partner"
+acknowledged_within = "1h"
+[route.interchanges]
+from = {{ memory = "interchanges" }}
+do = [{{ read = "edifact" }}, {{ write = "edifact", counter = true }}]
+to = ["partner"]
+[route.people]
+from = {{ memory = "people" }}
+do = [{{ read = "json" }}]
+keys = {{ person = "{{body.id}}", payer = "{{body.id}}" }}
+to = ["erp"]
+[route.faults]
+from = {{ memory = "faults" }}
+to = ["faulty"]
+"""
+
+
+def count_rows(db: sqlite3.Connection) -> dict[str, int]:
+    """The records of retention itself are counted apart: they begin in the third year, and then stay for two."""
+    tables = [name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
+    rows = {name: name for name in tables} | {"action": "action WHERE what <> 'retention'"}
+    rows["retention"] = "action WHERE what = 'retention'"
+    return {name: db.execute(f"SELECT count(*) FROM {source}").fetchone()[0] for name, source in rows.items()}
+
+
+def write_side_records(transaction: Transaction, name: str) -> None:
+    """Writes the rows of a cluster, a crash and a lookup database, with the functions that these use."""
+    sent = [number for number, *_ in broker_sent.read_receipts(transaction.db)]
+    broker_sent.add_receipts(transaction, [("other node", msgspec.msgpack.encode([]))], sent)
+    cluster_keys.claim_keys(transaction, [ClusterKey("once:orders:", name, "node", b"", transaction.now + 7 * DAY)])
+    dead_letters.count_crashes(transaction, [], [("body", name)])
+    for half in "ab":
+        config_history.save_plan(transaction, Plan("", name + half), OperatorAction(what=config_history.LOOKUP_CHANGE))
+
+
+def edit_table(transaction: Transaction, name: str) -> None:
+    """Applies the draft of the last round, begins another one, and uses a new row."""
+    change = table_history.TableChange(
+        id=str(int(name) - 1),
+        name="lookup.plants",
+        at=transaction.now,
+        before="a",
+        after="b",
+        disk="a",
+        authors=["ann"],
+    )
+    table_history.save_change(transaction, change, table_history.pack_contents(b"a", b"b"))
+    drafts.save_draft(transaction, drafts.DraftRow(name, "table", 1, b"{}"), b"rows")
+    table_history.prune_uses(transaction)
+    table_history.add_uses(transaction, {("lookup.plants", name): 1})
+
+
+async def send_round(bus: Harness, name: str) -> None:
+    """Sends messages that are delivered, retried, dead, and released; each round has new ids and keys."""
+    store, faulty = bus.bus.store, bus.targets["faulty"]
+    bus.targets["catalogue"].answer(Reply(body=b"{}"))
+    order = json.dumps({"id": name})
+    await bus.send(
+        "orders", order, headers={"id": name}, source_id=name, checkpoint=name.encode(), about={"name": name}
+    )
+    await bus.send("lines", json.dumps({"lines": [{"order": name}, {"order": name}]}))
+    await bus.send("interchanges", "UNB+UNOC:3+A+B+260301:0930+1'UNH+1+ORDERS:D:96A:UN'UNT+2+1'UNZ+1+1'")
+    faulty.answer("400", "400", "down")
+    for _ in range(3):
+        await bus.send("faults", name)
+        await bus.settled()
+    released = (await store.with_reader(lambda reader: reader.deliveries(state="dead")))[0]
+    await store.write(
+        lambda transaction: dead_letters.release_deliveries(transaction, [released.row], OperatorAction(what="release"))
+    )
+    bus.bus.outbound.wake()
+    await bus.settled()
+    bus.bus.inbound.gates.counts.count("route.orders", name, "", True)
+    await store.clear_pause("route", name)
+    await store.set_pause("route", str(int(name) + 1), reason="night")
+    for half in "ab":
+        await store.save_definition(name + half, "table", b"rows of a lookup database")
+    await store.write(partial(write_side_records, name=name))
+    await store.write(partial(edit_table, name=name))
+    await hold_and_erase(bus, name)
+
+
+async def hold_and_erase(bus: Harness, name: str) -> None:
+    """Ends the hold of the last round, holds a new message, and begins an erasure that waits for this hold."""
+    await bus.send("people", json.dumps({"id": name}))
+    await bus.settled()
+    with suppress(NotFound):
+        await call(bus, "release", name=f"case{int(name) - 1}", reason="closed")
+    await call(bus, "hold", subject=f"person={name}", name=f"case{name}", reason="lawsuit")
+    await call(bus, "erase", subject=f"payer={name}")
+
+
+@pytest.mark.slow
+async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(broker_sent, "RETAINED_BUNDLES", 3)
+    monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)
+    monkeypatch.setattr(table_history, "MAX_CHANGES", 5)
+    monkeypatch.setattr(table_history, "MAX_USED_ROWS", 5)
+    registry = load_plugins()
+    config = load(write_config(tmp_path, CONFIG, {}), registry)
+    counts: list[dict[str, int]] = []
+    sizes: list[int] = []
+    async with open_config_harness(config, registry, tmp_path, maintenance_s=1e12) as bus:
+        store = bus.bus.store
+        for number in range(5 * ROUNDS_A_YEAR):
+            await send_round(bus, str(1000 + number))
+            counts.append(await store.query(count_rows))
+            sizes.append(await store.query(count_used_bytes))
+            for seconds in (2 * HOUR, ROUND_S - 2 * HOUR):
+                bus.clock.advance(seconds)
+                await bus.settled()
+                await bus.bus.maintenance.run_once()
+                assert bus.bus.maintenance.errors == {}
+        assert (await store.check_accounting()).balanced
+    third_year, last = counts[3 * ROUNDS_A_YEAR], counts[-1]
+    assert {name for name, rows in last.items() if not rows} == UNUSED_TABLES, "the traffic must fill each table"
+    assert last.pop("retention") <= 2 * (2 * ROUNDS_A_YEAR + 1)
+    assert last.pop("action_gap") <= 1 + old_records.RETAINED_CHANGES, "one after each old record that stays"
+    assert {name: (third_year[name], rows) for name, rows in last.items() if rows > third_year[name]} == {}
+    assert sizes[-1] <= 1.05 * sizes[3 * ROUNDS_A_YEAR]
+
+
+SOURCES = {
+    '{ amqp = "amqp://127.0.0.1:1/", queue = "q" }': 6 * HOUR,
+    '{ amqp = "amqp://127.0.0.1:1/", queue = "q", prefetch = 20000 }': None,
+    '{ topic = "order.*", bus = "other" }': 6 * HOUR,
+    '{ timer = "tick", every = "1s" }': DAY,
+    '{ smtp = "127.0.0.1:1" }': 7 * DAY,
+    '{ sql = "sqlite:a.db", table = "t", key = "id", mark = "sent = 1", where = "sent = 0" }': 6 * HOUR,
+    '{ sql = "sqlite:a.db", table = "t", key = "id", growing = "id" }': None,
+    '{ poll = "GET http://127.0.0.1:1/" }': 7 * DAY,
+    """{ poll = "GET http://127.0.0.1:1/", items = 'body', state = { last = 'item.id' } }""": None,
+    '{ file = "in" }': None,
+    '{ memory = "m" }': None,
+}
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_a_source_declares_a_lifetime_only_if_its_repeats_come_soon(tmp_path: Path, source: str) -> None:
+    text = f'{BEGIN}[target.erp]\nmemory = "erp"\n[route.r]\nfrom = {source}\nto = ["erp"]\n'
+    config = load(write_config(tmp_path, text, {}), load_plugins())
+    assert source_id_lifetimes(config).get("route.r") == SOURCES[source]
+
+
+async def test_a_bus_deletes_the_ids_of_a_queue_and_its_status_reports_a_crowded_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 1)
+    route = '[route.r]\nfrom = { amqp = "amqp://127.0.0.1:1/", queue = "q" }\nto = ["erp"]\n'
+    text = f'{BEGIN}retain = {{ space = "100kB" }}\n[target.erp]\nmemory = "erp"\n{route}'
+    registry = load_plugins()
+    config = load(write_config(tmp_path, text, {}), registry)
+    async with open_config_harness(config, registry, tmp_path, maintenance_s=1e12) as bus:
+        for hour in range(12):
+            await bus.send("r", "order", source_id=str(hour))
+            await bus.settled()
+            bus.clock.advance(HOUR)
+        await bus.bus.maintenance.run_once()
+        assert (await bus.bus.store.query(count_rows))["ledger"] == 8
+        assert (await bus.send("r", "order", source_id="0")).duplicate, "its journey still recognises the message"
+        problems = (await read_status(create_control_bus(bus.bus), {}))["problems"]
+        assert any(item["reason"].startswith("retain.space: the store is larger") for item in problems)

@@ -1,0 +1,452 @@
+"""`[alert.*]` opens one incident for a cause, notifies once, and resolves it by itself."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.certificates import Authority
+from support.http_peer import Peer, answer, peer
+from support.servers.gnupg import gnupg
+
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.held.dead_letter_commands import discard_held
+from esb.admin.monitoring.incidents import list_incidents
+from esb.admin.monitoring.status import read_status
+from esb.admin.operation.pauses import pause, resume
+from esb.admin.store import disk_usage
+from esb.cli.status_problems import list_problems, needs_attention, next_command
+from esb.clock import VirtualClock
+from esb.errors import Rejected, StoreError, Unavailable
+from esb.features.alerts.endpoints import list_alerts
+from esb.features.alerts.watcher import AlertWatcher, group_reader
+from esb.network.server_tls import not_after
+from esb.testing.harness import RARE_MAINTENANCE_S, Harness, open_harness
+
+CONFIG = """
+esb = 1
+[bus]
+name = "plant"
+time_zone = "Europe/Berlin"
+page_url = "https://esb.example.org/"
+[notify.ops]
+webhook = "{url}/ops"
+[notify.pager]
+webhook = "{url}/pager"
+[target.erp]
+memory = "erp"
+owner = "erp@example.org"
+[target.shop]
+memory = "shop"
+owner = "shop@example.org"
+[route.orders]
+owner = "sales@example.org"
+contact = "+49 30 1234"
+runbook = "https://wiki.example.org/orders"
+from = {{ memory = "orders" }}
+do = [{{ read = "json" }}]
+to = ["erp"]
+[route.prices]
+owner = "shop@example.org"
+review_by = 2025-06-20
+from = {{ memory = "prices" }}
+to = ["shop"]
+[alert.main]
+notify = ["ops"]
+{alert}
+"""
+AT_ONCE = '\nfor = "0"\nresolve_after = "0"'
+MINUTE, HOUR, DAY = 60, 3600, 86400
+
+
+def moment(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
+
+
+class Watched:
+    """A bus whose alerts are checked by hand. The clock jumps: nothing happens in between."""
+
+    def __init__(self, harness: Harness, hook: Peer) -> None:
+        self.harness, self.hook, self.bus = harness, hook, harness.bus
+        self.control = create_control_bus(harness.bus)
+        self.restart()
+
+    def restart(self) -> None:
+        self.watcher = AlertWatcher(self.bus, group_reader(self.bus))
+
+    async def check(self, after: float = 0) -> list[Any]:
+        """The notifications of one check; `to` is the channel."""
+        self.harness.clock.advance(after)
+        await self.harness.settled()
+        before = len(self.hook.seen)
+        await self.watcher.check()
+        return [{**json.loads(item.body), "to": item.line.split()[1][1:]} for item in self.hook.seen[before:]]
+
+    async def events(self, after: float = 0) -> list[str]:
+        return sorted(f"{item['to']} {item['event']} {item['subject']}" for item in await self.check(after))
+
+    async def send(self, *script: Any, route: str = "orders", body: str = "{}") -> None:
+        self.harness.targets["erp" if route == "orders" else "shop"].answer(*script)
+        await self.harness.send(route, body)
+        await self.harness.settled()
+
+    async def discard(self, kind: str) -> None:
+        await discard_held(self.control, {"kind": kind, "all": True, "reason": "test"})
+
+    async def book(self, *hours: tuple[str, int]) -> None:
+        """Messages of orders in the accounting, as if they had been delivered and pruned."""
+        rows = [(int(moment(at) // HOUR), entry, n) for at, n in hours for entry in ("accepted", "done")]
+        statement = "INSERT INTO account VALUES ('messages', 'orders', ?, ?, ?)"
+        await self.bus.store.write(lambda transaction: transaction.db.executemany(statement, rows))
+
+
+@asynccontextmanager
+async def watched(alert: str, start: str = "2025-06-16T10:00+02:00", **options: Any) -> AsyncIterator[Watched]:
+    async with peer() as hook:
+        text = CONFIG.format(url=hook.url(""), alert=alert)
+        async with open_harness(text, clock=VirtualClock(moment(start)), sources=True, **options) as harness:
+            harness.bus.maintenance.interval_s = RARE_MAINTENANCE_S * 10_000
+            yield Watched(harness, hook)
+
+
+@pytest.mark.slow
+async def test_a_target_that_is_down_is_one_incident_with_owner_next_step_and_link_and_resolves_itself() -> None:
+    async with watched('down = true\nage = "5m"\nerrors = "10%"\nminimum = 1\nover = "2m"') as bus:
+        assert await bus.check() == []
+        await bus.send("down for 10m")
+        assert await bus.check() == [], "it has not held for a minute"
+        (opened,) = await bus.check(MINUTE)
+        assert (opened["event"], opened["subject"], opened["severity"]) == ("opened", "target.erp", "failing")
+        assert opened["title"].startswith("Target erp fails (D411 ")
+        assert opened["next"] == "esb waiting --target erp"
+        assert opened["link"] == "https://esb.example.org/ui/targets/erp"
+        assert opened["owners"] == ["sales@example.org", "erp@example.org"]
+        assert [(item["contact"], item["runbook"]) for item in opened["routes"]] == [
+            ("+49 30 1234", "https://wiki.example.org/orders")
+        ]
+        assert await bus.check(5 * MINUTE) + await bus.check(MINUTE) == []
+        status = await read_status(bus.control, {})
+        (shown,) = status["alerts"]
+        assert "A delivery to erp has waited for more than 5m" in shown["also"]
+        assert any(opened["incident"] in line and "notified: ops" in line for line in list_problems(status))
+        assert [item.component for item in list_incidents(status)] == ["target.erp"], "the page has the cause once"
+        await bus.harness.run_until_done(HOUR)
+        assert await bus.check() + await bus.check(2 * MINUTE) == [], "the error rate has just fallen"
+        (resolved,) = await bus.check(MINUTE)
+        assert (resolved["event"], resolved["incident"]) == ("resolved", opened["incident"])
+        assert not needs_attention(await read_status(bus.control, {}))
+        assert (await list_alerts(bus.control, {}))["incidents"] == []
+        assert [item["name"] for item in (await list_alerts(bus.control, {"all": "1"}))["incidents"]] == [shown["name"]]
+
+
+async def test_repeats_are_folded_until_a_reminder_an_escalation_or_something_worse() -> None:
+    alert = 'dead = 1\ndown = true\nrepeat = "4h"\nescalate = { after = "30m", notify = ["pager"] }'
+    async with watched(alert + AT_ONCE) as bus:
+        await bus.send(422)
+        assert await bus.events() == ["ops opened target.erp"]
+        await bus.send(422)
+        assert await bus.events(29 * MINUTE) == []
+        assert await bus.events(MINUTE) == ["pager escalated target.erp"]
+        (reminder,) = await bus.check(3.5 * HOUR)
+        assert (reminder["to"], reminder["event"]) == ("ops", "reminder")
+        assert reminder["title"] == "Target erp has dead letters: 2"
+        await bus.send("down")
+        assert await bus.events() == ["ops worsened target.erp", "pager worsened target.erp"]
+        await bus.harness.run_until_done(MINUTE)
+        assert await bus.events() == []
+        await bus.discard("dead")
+        assert await bus.events() == ["ops resolved target.erp", "pager resolved target.erp"]
+
+
+@pytest.mark.parametrize(
+    ("escalation", "notified"), [("", ("ops", "pager")), ('escalate = { after = "1h", notify = ["pager"] }', ("ops",))]
+)
+async def test_an_alert_without_notify_has_all_channels_but_those_of_its_escalation(
+    escalation: str, notified: tuple[str, ...]
+) -> None:
+    async with open_harness(
+        CONFIG.format(url="http://127.0.0.1:1", alert=f"dead = 1\n[alert.all]\ndead = 1\n{escalation}")
+    ) as bus:
+        assert bus.bus.config.alerts["all"].spec.notify == notified
+
+
+async def test_a_condition_that_flaps_stays_one_incident() -> None:
+    async with watched('quarantined = 1\nfor = "0"') as bus:
+        await bus.send(body="{")
+        assert await bus.events() == ["ops opened route.orders"]
+        for _ in range(3):
+            await bus.discard("quarantine")
+            assert await bus.events(40) == []
+            await bus.send(body="{")
+            assert await bus.events(40) == []
+
+
+async def test_no_text_of_a_message_or_a_response_is_in_a_notification() -> None:
+    async with watched("down = true\ndead = 1\nquarantined = 1\nproblems = true" + AT_ONCE) as bus:
+        await bus.send(body='{"name": Huber}')
+        await bus.send(Rejected("Huber is unknown"), body='{"name": "Huber"}')
+        await bus.send(Unavailable("Huber cannot be saved"), route="prices")
+        bus.bus.services.health("route.prices", "down", "cannot read Huber.csv")
+        assert "Huber" in json.dumps(await read_status(bus.control, {}))
+        sent = await bus.check()
+        assert sorted(item["subject"] for item in sent) == [
+            "route.orders",
+            "source.prices",
+            "target.erp",
+            "target.shop",
+        ]
+        assert "Huber" not in json.dumps(sent)
+
+
+async def test_a_pause_does_not_resolve_a_target_that_was_down() -> None:
+    async with watched("down = true" + AT_ONCE) as bus:
+        await bus.send("down")
+        assert await bus.events() == ["ops opened target.erp"]
+        for name in ("erp", "shop"):
+            await pause(bus.control, {"scope": "target", "name": name, "reason": "repair"})
+        assert await bus.events(HOUR) == []
+        await resume(bus.control, {"scope": "target", "name": "erp"})
+        assert await bus.events(MINUTE) == ["ops resolved target.erp"]
+
+
+async def test_the_error_rate_needs_enough_attempts_and_survives_a_restart() -> None:
+    async with watched('errors = "20%"\nminimum = 5' + AT_ONCE) as bus:
+        await bus.check()
+        for script in (422, 422, "ok", "ok"):
+            await bus.send(script)
+        assert await bus.check(15) == []
+        await bus.send("ok")
+        (opened,) = await bus.check(15)
+        assert opened["title"] == "Target erp: 2 of 5 attempts failed within 10m"
+        bus.restart()
+        assert await bus.events(15) == []
+        assert await bus.events(10 * MINUTE) == ["ops resolved target.erp"]
+
+
+async def test_a_notification_that_is_not_accepted_is_a_problem_and_is_sent_again_in_order_after_a_restart() -> None:
+    async with watched("dead = 1" + AT_ONCE) as bus:
+        bus.hook.script += [answer(500), answer(302, location="/pager")]
+        await bus.send(422)
+        (first,) = await bus.check()
+        await bus.discard("dead")
+        assert await bus.check(1) == [], "the end waits behind the beginning"
+        status = await read_status(bus.control, {})
+        assert needs_attention(status)
+        assert [line for line in list_problems(status) if "notify.ops is down" in line and "status 500" in line]
+        assert [item["id"] for item in await bus.check(5)] == [first["id"]]
+        bus.restart()
+        assert await bus.check(9) == []
+        again, resolved = await bus.check(1)
+        assert (again["id"], resolved["event"]) == (first["id"], "resolved")
+        assert not needs_attention(await read_status(bus.control, {}))
+
+
+async def test_a_notification_that_is_always_refused_holds_up_no_other() -> None:
+    async with watched("dead = 1" + AT_ONCE) as bus:
+        bus.hook.script += [answer(400), answer(), answer(400)]
+        await bus.send(422)
+        await bus.check()
+        await bus.send(422, route="prices")
+        assert [item["subject"] for item in await bus.check(HOUR)] == ["target.shop", "target.erp"]
+
+
+async def test_the_page_shows_a_target_that_fails_and_has_old_deliveries_once() -> None:
+    async with watched('age = "1m"' + AT_ONCE) as bus:
+        await bus.send("down for 1h")
+        assert await bus.events(2 * MINUTE) == ["ops opened target.erp"]
+        assert [item.title for item in list_incidents(await read_status(bus.control, {}))] == ["Target erp fails"]
+
+
+async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(change: Any) -> None:
+        raise StoreError("the disk is full")
+
+    async with watched('disk_free = "1000000000GB"' + AT_ONCE) as bus:
+        with monkeypatch.context() as patch:
+            patch.setattr(bus.bus.store, "write", refuse)
+            assert await bus.events() + await bus.events(1) == ["ops opened store"]
+        assert await bus.events(1) == []
+        assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["store"]
+
+
+async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other() -> None:
+    async def unreadable(path: str) -> Any:
+        raise StoreError("the store cannot be read")
+
+    async with watched("dead = 1" + AT_ONCE) as bus:
+        await bus.send(422)
+        await bus.check()
+        for _ in range(2):  # the second watcher finds the incident of the first
+            bus.watcher = AlertWatcher(bus.bus, unreadable)
+            for seconds in (0, 5 * MINUTE, MINUTE):
+                with pytest.raises(StoreError):
+                    await bus.check(seconds)
+            titles = [json.loads(item.body)["title"] for item in bus.hook.seen]
+            assert titles == ["Target erp has dead letters: 1", "The alerts cannot be checked"]
+        bus.restart()
+        assert await bus.events() == ["ops resolved alerts"]
+
+
+async def test_a_missing_member_resolves_nothing_until_a_delivery_shows_that_the_target_works() -> None:
+    async with watched("dead = 1\ndown = true" + AT_ONCE) as bus:
+        await bus.send(422)
+        await bus.send("down", route="prices")
+        await bus.check()
+        await bus.discard("dead")
+        await bus.harness.run_until_done(MINUTE)
+
+        async def without_a_worker(path: str) -> Any:
+            return {**await group_reader(bus.bus)(path), "absent": [{"name": "worker 2"}]}
+
+        bus.watcher = AlertWatcher(bus.bus, without_a_worker)
+        assert await bus.events(HOUR) == []
+        await bus.send(route="prices")
+        assert await bus.events(15) == ["ops resolved target.shop"]
+
+
+async def test_a_dead_node_and_a_lost_broker_are_one_incident_each() -> None:
+    async with watched("down = true\nproblems = true" + AT_ONCE) as bus:
+
+        async def in_trouble(path: str) -> Any:
+            found = await group_reader(bus.bus)(path)
+            halt = {"kind": "broker", "why": "no broker", "do": "", "type": "esb nodes", "since": None, "until": None}
+            return found | {
+                "targets": [{**item, "halt": halt} for item in found.get("targets", ())],
+                "problems": [{"component": "node b", "state": "down", "reason": "silent"}],
+                "absent": [{"name": "node b", "state": "silent", "since": None}],
+                "alone": True,
+            }
+
+        bus.watcher = AlertWatcher(bus.bus, in_trouble)
+        sent = await bus.check()
+        assert sorted(item["subject"] for item in sent) == ["broker", "nodes"]
+        assert all(item["title"] not in item["also"] for item in sent)
+
+
+async def test_an_alert_and_a_channel_get_only_their_routes_and_owners() -> None:
+    more = '\n[alert.team]\ndead = 1\nnotify = ["team"]' + AT_ONCE
+    async with watched('dead = 1\nroutes = ["orders"]' + AT_ONCE) as bus:
+        team = f'\n[notify.team]\nwebhook = "{bus.hook.url("/team")}"\nowners = ["shop@example.org"]'
+        plain = bus.bus.config.file.read_text()
+        await bus.harness.apply_config(plain + more + team)
+        await bus.send(422)
+        await bus.send(422, route="prices")
+        assert await bus.events() == ["ops opened target.erp", "team opened target.shop"]
+        await bus.harness.apply_config(plain)
+        assert await bus.events() == []
+        assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["target.erp"]
+
+
+async def test_silence_counts_only_within_the_hours_of_a_feed() -> None:
+    alert = 'routes = ["orders"]\nsilent = "2h"\nwindow = "Mon-Fri 08:00-18:00"\nexcept = "closed.txt"' + AT_ONCE
+    async with watched(alert, "2025-06-06T17:00+02:00", files={"lookups/closed.txt": "2025-06-09 Whit Monday"}) as bus:
+        await bus.send()
+        assert await bus.check() + await bus.check(DAY) + await bus.check(2 * DAY) == []
+        assert await bus.check(16 * HOUR - 1) == [], "Tuesday, 08:59:59"
+        (opened,) = await bus.check(2)
+        assert opened["title"] == "Route orders has had no message for 2h within Mon-Fri 08:00-18:00"
+        status = await read_status(bus.control, {})
+        assert needs_attention(status)
+        assert next_command(status) == "esb messages --route orders"
+        assert [item.concerns(status["routes"][0]) for item in list_incidents(status)] == [True]
+        assert await bus.events(12 * HOUR) == [], "the evening does not resolve it"
+        await bus.send()
+        assert await bus.events() == ["ops resolved source.orders"]
+
+
+async def test_a_feed_that_never_began_is_silent() -> None:
+    async with watched('routes = ["orders"]\nsilent = "1h"' + AT_ONCE) as bus:
+        assert await bus.events() + await bus.events(HOUR) == []
+        assert await bus.events(1) == ["ops opened source.orders"]
+        bus.restart()
+        assert await bus.events() == [], "a restart is no message"
+        await bus.send()
+        assert await bus.events() == ["ops resolved source.orders"]
+
+
+async def test_a_restart_does_not_resolve_a_silence_of_which_the_store_knows_only_the_hour() -> None:
+    async with watched('routes = ["orders"]\nsilent = "10m"' + AT_ONCE) as bus:
+        await bus.book(("2025-06-16T10:00+02:00", 1))
+        assert await bus.events() + await bus.events(11 * MINUTE) == ["ops opened source.orders"]
+        bus.restart()
+        assert await bus.events() + await bus.events(11 * MINUTE) == []
+
+
+MONDAYS = [("2025-03-10T09:00+01:00", 100), ("2025-03-17T09:00+01:00", 900), ("2025-03-24T09:00+01:00", 110)]
+"""Before the change to summer time. The route has no message in any other hour."""
+
+
+@pytest.mark.parametrize(("count", "is_unusual"), [(0, True), (54, True), (56, False), (160, False), (170, True)])
+async def test_the_volume_is_compared_with_the_same_local_hour_of_other_weeks(count: int, is_unusual: bool) -> None:
+    async with watched('volume = "50%"' + AT_ONCE, "2025-03-31T10:05+02:00") as bus:
+        await bus.book(*MONDAYS, ("2025-03-31T09:00+02:00", count))
+        title = f"Route orders had {count} messages in the hour from 09:00; other weeks had 110"
+        assert [item["title"] for item in await bus.check()] == [title] * is_unusual
+
+
+async def test_a_quiet_hour_neither_opens_nor_resolves_a_low_volume() -> None:
+    async with watched('volume = "50%"' + AT_ONCE, "2025-03-31T09:05+02:00") as bus:
+        await bus.book(*MONDAYS, ("2025-03-18T09:00+01:00", 50), ("2025-03-25T09:00+01:00", 50))
+        await bus.book(("2025-03-11T09:00+01:00", 50))
+        assert await bus.events() == []
+        assert await bus.events(HOUR) == ["ops opened source.orders"]
+        assert await bus.events(12 * HOUR) == []
+        await bus.book(("2025-04-01T09:00+02:00", 45))
+        assert await bus.events(12 * HOUR) == ["ops resolved source.orders"]
+
+
+@pytest.mark.parametrize(("weeks", "closed"), [(MONDAYS[2:], ""), (MONDAYS, "2025-03-31")])
+async def test_the_volume_of_a_new_route_or_a_closed_day_is_not_judged(weeks: Any, closed: str) -> None:
+    alert = 'volume = "50%"\nwindow = "Mon-Fri 08:00-18:00"\nexcept = "closed.txt"' + AT_ONCE
+    async with watched(alert, "2025-03-31T10:05+02:00", files={"lookups/closed.txt": closed}) as bus:
+        await bus.book(*weeks)
+        assert await bus.events() == []
+
+
+async def test_an_overdue_review_is_reported_to_the_owner() -> None:
+    async with watched("review = true" + AT_ONCE) as bus:
+        assert await bus.check(4 * DAY) == []
+        (opened,) = await bus.check(DAY)
+        assert opened["title"] == "The review of route prices was due on 2025-06-20"
+        assert opened["owners"] == ["shop@example.org"]
+
+
+async def test_a_disk_that_fills_is_reported_with_the_days_left() -> None:
+    async with watched('disk = "7d"' + AT_ONCE) as bus:
+        assert await bus.check() == []
+        now, disk = bus.bus.clock.now(), shutil.disk_usage(bus.bus.config.data_folder)
+        samples = [disk_usage.DiskSample(now - n * DAY, 0, disk.free + n * disk.free // 2, disk.total) for n in (2, 1)]
+        await bus.bus.store.write(partial(disk_usage.save_samples, samples=samples))
+        (opened,) = await bus.check()
+        assert opened["title"].startswith("The disk of the store will be full in ")
+
+
+@pytest.mark.gnupg
+async def test_an_openpgp_key_is_reported_before_it_ends(tmp_path: Path) -> None:
+    with gnupg() as partner:
+        partner.new_key("short", ends="20800304T120000")
+        (tmp_path / "bank.asc").write_text(partner.public("short"))
+    route = '\n[route.bank]\nowner = "a@example.org"\nfrom = { memory = "bank" }\ndo = [{ pgp_verify = "secret:bank" }]\nto = ["erp"]'
+    alert = f'certificate = "14d"{AT_ONCE}{route}\n[secrets]\nbank = "file:bank.asc"'
+    async with watched(alert, "2080-02-10T10:00Z", folder=tmp_path) as bus:
+        assert await bus.check() == []
+        assert [item["title"] for item in await bus.check(10 * DAY)] == ["The key secret:bank ends on 2080-03-04"]
+
+
+async def test_a_certificate_is_reported_before_it_ends_and_when_it_has_ended(tmp_path: Path) -> None:
+    pair = Authority(tmp_path).issue("esb", end=20 * DAY)
+    ends = datetime.fromtimestamp(not_after(pair.cert.read_text()), UTC)
+    start = (ends - timedelta(days=20)).isoformat()
+    listener = f'\n[listener.partners]\nbind = "127.0.0.1:1"\ntls = {{ cert = "{pair.cert}", key = "{pair.key}" }}'
+    async with watched('certificate = "14d"\nrepeat = "0"' + AT_ONCE + listener, start, folder=tmp_path) as bus:
+        assert await bus.check() == []
+        (soon,), (over,) = await bus.check(11 * DAY), await bus.check(14 * DAY)
+        assert soon["title"] == f"The certificate esb.pem ends on {ends:%Y-%m-%d}"
+        assert (over["event"], over["severity"], over["incident"]) == ("worsened", "failing", soon["incident"])

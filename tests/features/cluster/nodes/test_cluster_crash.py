@@ -1,0 +1,88 @@
+"""The crash matrix on RabbitMQ: nodes, brokers and connections die under load, and nothing is lost (R22 to R26)."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from pathlib import Path
+
+import pytest
+from support.cluster_run import ClusterRun, broker_dies, killing
+from support.servers.rabbit import Rabbit, rabbit
+from support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+SABOTAGE = """
+import sys
+from pathlib import Path
+from esb.features.cluster.nodes.consumer import DeliveryConsumer
+from esb.features.cluster.rabbitmq.consumers import Consumers
+
+honest, acknowledge, acknowledged = DeliveryConsumer.on_frame, Consumers.acknowledge, set()
+
+async def once(self, frame):
+    # The broker closes a channel on which a frame is acknowledged twice, and then the node receives nothing to lose.
+    if (key := (frame.queue, frame.channel, frame.tag)) not in acknowledged:
+        acknowledged.add(key)
+        await acknowledge(self, frame)
+
+async def early(self, frame):
+    await self._broker.acknowledge(frame)
+    await honest(self, frame)
+    if self.target == "one" and len(self._ready.rows) > 50:
+        Path("../many-wait").touch()
+
+DeliveryConsumer.on_frame, Consumers.acknowledge = early, once
+from esb.cli import main
+sys.argv[:1] = ["esb", "run"]
+main()
+"""
+
+
+@pytest.mark.rabbitmq
+@pytest.mark.parametrize(
+    ("times", "count"),
+    [pytest.param(1, 4_000, marks=pytest.mark.timeout(1500)), pytest.param(2, 10_000, marks=pytest.mark.soak)],
+)
+async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_the_order_r25(
+    tmp_path: Path, times: int, count: int
+) -> None:
+    """Messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the partition.
+    Each time twelve nodes and three brokers die; nodes die while the broker is there, and while it is not."""
+    with rabbit(tmp_path / "broker") as own:
+        run = ClusterRun(tmp_path / "nodes", own.url, enough=count, is_encrypted=True)
+        deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ("kill", "kill", "stop") * times]
+        rounds = [[killing("b"), killing("a", "b"), death] for death in deaths]
+        await run.run([*(event for each in rounds for event in each), lambda run: run.acknowledging(count)])
+        print(f"acknowledged {len(run.acknowledged)}, events {run.events}")
+        run.judge(count)
+        assert len({json.loads(bodies[0])["key"] for bodies in run.peers["two"].bodies.values()}) >= 100
+
+
+@pytest.mark.timeout(600)
+async def test_the_harness_catches_a_build_that_acknowledges_frames_before_their_outcome(
+    broker: Rabbit, tmp_path: Path
+) -> None:
+    run = ClusterRun(tmp_path, broker.url, program=(sys.executable, "-c", SABOTAGE))
+
+    async def dies_with_deliveries(run: ClusterRun) -> None:
+        run.peers["one"].withholds = True
+        await until(lambda: run.peers["one"].unanswered)
+        (tmp_path / "many-wait").unlink(missing_ok=True)
+        await until((tmp_path / "many-wait").exists)
+        await run.acknowledging(len(run.acknowledged) + 100)
+        await run.kill("a", "b")
+        run.peers["one"].withholds = False
+
+    await run.run([dies_with_deliveries], patience=5)
+    assert run.lost()
+
+
+@pytest.mark.soak
+async def test_a_long_cluster_run(broker: Rabbit, tmp_path: Path) -> None:
+    """`make soak`: as many rounds as ESB_SOAK_KILLS says (default 300)."""
+    run = ClusterRun(tmp_path, broker.url, seed=11)
+    await run.run([killing("a"), killing("b"), killing("a", "b")] * int(os.environ.get("ESB_SOAK_KILLS", "300")))
+    run.judge(500)

@@ -1,0 +1,293 @@
+"""Drafts of the configuration through the admin API."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import codecs
+import hashlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import msgspec
+import pytest
+from support.command_bus import CommandBus
+from support.draft_config import CONFIG
+from support.page_bus import open_page_bus
+from support.users import bearer, key_of
+
+from esb.admin.api.http_api import create_control_bus
+from esb.admin.changes import plan_process
+from esb.admin.changes.plan_main import make_plan
+from esb.config.stored_tables import StoredTable, stored_path, version_of
+from esb.errors import Busy
+from esb.features.drafts import applying
+
+SIGNED = CONFIG + '[bus]\napprove = 1\napprovers = "signers"\n[auth.signers]\napi-key = "file:keys"\n'
+KEYS = f"sam, {hashlib.sha256(key_of('sam')[4:].encode()).hexdigest()}, sam\n"
+
+
+class Api:
+    def __init__(self, client: Any) -> None:
+        self.client = client
+
+    async def __call__(self, path: str, user: str = "ada", status: int = 200, **fields: Any) -> Any:
+        reads = path in ("/drafts", "show", "plan", "/history", "/status")
+        response = await self.client.request(
+            "GET" if reads else "POST",
+            path if "/" in path else f"/drafts/{path}",
+            headers=bearer(user),
+            **{"params" if reads else "json": fields},
+        )
+        assert response.status == status, await response.text()
+        return await response.json()
+
+    async def edit(self, old: str = "number =", new: str = "no =") -> dict[str, Any]:
+        draft = seen(await self("open"))
+        text = (await self("show", **draft))["text"]
+        return seen(await self("save", **draft, text=text.replace(old, new, 1)))
+
+    async def submit(self, user: str = "erika", status: int = 200, **more: Any) -> Any:
+        return await self(
+            "submit", user, status, **{"template": "partner", "route": "acme", "fields": {"partner": "acme"}, **more}
+        )
+
+    async def planned(self, draft: dict[str, Any], user: str = "ada") -> dict[str, Any]:
+        return {**draft, "plan": (await self("plan", user, **draft))["hash"]}
+
+
+def seen(draft: dict[str, Any]) -> dict[str, Any]:
+    return {key: draft[key] for key in ("draft", "revision")}
+
+
+@pytest.fixture(autouse=True)
+def plan_without_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_process, "_run_process", lambda job: asyncio.to_thread(make_plan, job))
+
+
+@pytest.fixture
+async def api(tmp_path: Path) -> AsyncIterator[Api]:
+    async with open_page_bus(tmp_path, CONFIG, sources=True) as bus:
+        yield Api(bus.client)
+
+
+async def test_an_edit_changes_only_its_bytes_and_shows_no_secret(api: Api, tmp_path: Path) -> None:
+    file, before = tmp_path / "routes.toml", codecs.BOM_UTF8 + CONFIG.replace("\n", "\r\n").encode()
+    file.write_bytes(before)
+    draft = await api.edit()
+    shown = str(await api("show", **draft))
+    assert not [
+        line for line in CONFIG.splitlines() if ("_hash" in line or "password" in line) and line[-12:-1] in shown
+    ]
+    tried = await api("playground", draft=draft["draft"], route="orders", body=base64.b64encode(b'{"id": 7}').decode())
+    assert '"no"' in str(tried["outputs"])
+    assert (await api("apply", **await api.planned(draft)))["applied"]
+    assert file.read_bytes() == before.replace(b"number =", b"no =")
+    assert (await api("/drafts"))["drafts"] == (await api("/status"))["problems"] == []
+
+
+async def test_a_draft_survives_a_restart(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        draft = await Api(bus.client).edit()
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        assert '+no = "body.id"' in (await Api(bus.client)("show", **draft))["changes"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line"),
+    [
+        ('["erp"]', '["epr"]', 15),
+        ('"out"', '"out', 6),
+        ('file = "out"', 'run = ["true"]', 6),
+        ("# password", "about", 7),
+        ('["olga"]', '["olaf"]', 20),
+    ],
+)
+async def test_an_error_has_its_line_and_stops_everything(api: Api, old: str, new: str, line: int) -> None:
+    draft = await api.edit(old, new)
+    assert [item["line"] for item in (await api("show", **draft))["problems"]] == [line]
+    assert "errors" in await api("plan", **draft)
+    await api("playground", status=409, draft=draft["draft"], route="orders", body="")
+    await api("apply", status=409, **draft, plan="0" * 12)
+
+
+async def test_a_change_on_disk_is_never_overwritten(api: Api, tmp_path: Path) -> None:
+    draft, clashing = await api.planned(await api.edit()), await api.edit("Sales IT", "Sales")
+    on_disk = CONFIG.replace('"Sales IT"', '"Shop"\nonce_for = "9d"')
+    (tmp_path / "routes.toml").write_text(on_disk)
+    await api("apply", status=409, **draft)
+    assert '+owner = "Shop"' in (await api("show", **draft))["disk_changes"]
+    await api("merge", status=409, **clashing)
+    merged = seen(await api("merge", **seen(draft)))
+    await api("save", status=409, **seen(draft), text="")
+    await api("apply", **await api.planned(merged))
+    assert (tmp_path / "routes.toml").read_text() == on_disk.replace("number =", "no =")
+
+
+async def test_a_failed_apply_leaves_file_and_draft(api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object) -> None:
+        raise Busy("not now")
+
+    draft = await api.planned(await api.edit())
+    with monkeypatch.context() as patch:
+        patch.setattr(applying, "is_writable", lambda path: False)  # root may write anything
+        assert "read-only" in (await api("apply", status=409, **draft))["title"]
+    monkeypatch.setattr(applying, "apply_plan", refuse)
+    await api("apply", status=503, **draft)
+    assert (tmp_path / "routes.toml").read_text() == CONFIG
+    assert (await api("show", **draft))["is_valid"]
+
+
+async def test_each_step_needs_its_right(api: Api) -> None:
+    edit = await api.edit()
+    for user in ("emil", "otto"):
+        await api.submit(user, 403, user_role="admin")
+    draft = await api.planned(seen(await api.submit()), "olga")
+    for path in ("show", "plan", "apply", "reject", "discard"):
+        fields = draft if path == "apply" else seen(draft)
+        await api(path, "otto", 404, **fields)
+        await api(path, "olga", 404, **fields | edit)
+        if path not in ("show", "discard"):
+            await api(path, "erika", 403, **fields)
+    assert await api("/drafts", "emil") == {"drafts": [], "files": [], "templates": []}
+    await api("discard", "olga", 403, **seen(draft))
+    await api.submit("olga", 403, **seen(draft))
+    await api("apply", "olga", 403, **draft, break_glass=True, reason="now")
+    own = await api.planned(seen(await api.submit("olga")))
+    await api("apply", "olga", 403, **own)
+    await api("discard", "olga", **seen(own))
+    await api("apply", "olga", **draft)
+    change = (await api("/history"))["changes"][0]
+    assert (change["actor"], change["why"]) == ("olga", "New route acme by erika")
+
+
+async def test_an_approval_counts_only_for_what_was_seen(api: Api, tmp_path: Path) -> None:
+    first = await api.planned(seen(await api.submit()), "olga")
+    rejected = seen(await api("reject", "olga", **seen(first), reason="wrong partner"))
+    await api("apply", "olga", 409, **first | rejected)
+    second = seen(await api.submit(**rejected, fields={"partner": "bolt"}))
+    assert (await api("apply", "olga", 409, **first))["code"] == "C950"
+    assert (await api("apply", "olga", 409, **first | second))["code"] == "S570"
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / "lookups/new.csv").write_text("a\n")
+    assert "change on disk waits" in (await api("apply", "olga", 409, **await api.planned(second)))["title"]
+
+
+async def test_fields_stay_values(api: Api) -> None:
+    wrong = ['a" || true || "', "{body.x}", "../in", 'a"\n[bus]', "secret:a", "", "a" * 3000]
+    for name, text in [
+        *(("partner", text) for text in wrong),
+        ("least", "0 || true"),
+        ("target", "route:orders"),
+        ("x", "1"),
+    ]:
+        assert (await api.submit(status=409, fields={"partner": "a", name: text}))["detail"].startswith(f"{name} C951")
+    for route in ("orders", "a]\n[bus", ""):
+        await api.submit(status=409, route=route)
+    await api.submit(fields={"partner": "Müller & Söhne", "least": "12.5"})
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        """[map.login]\npassword = '"hunter2x"'""",
+        '[template.partner.params.password]\ndefault = "hunter2x"',
+    ],
+)
+async def test_the_editor_hides_constants_as_the_other_pages_do(api: Api, tmp_path: Path, section: str) -> None:
+    (tmp_path / "routes.toml").write_text(CONFIG + section)
+    assert "hunter2x" not in str(await api("show", **await api.edit()))
+
+
+async def test_playground_and_plan_show_no_secret_variable(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG + '[var]\napi_key = "hunter2x"\nsite = "Ulm"') as bus:
+        api = Api(bus.client)
+        await bus.harness.send("orders", '{"id": 7}')
+        draft = await api.edit('"body.id"', '"var.api_key"\nsite = "var.site"')
+        tried = await api("playground", draft=draft["draft"], route="orders", body="e30=")
+        shown = [str(tried), str(await api("plan", **draft))]
+        assert [("Ulm" in text, "hunter2x" in text) for text in shown] == [(True, False)] * 2
+
+
+async def test_the_menu_counts_the_submissions_that_wait_for_this_person(api: Api) -> None:
+    await api.edit()
+    await api.submit()
+    await api("reject", "olga", **seen(await api.submit()), reason="twice")
+    for user, count in (("olga", "1"), ("ada", "1"), ("erika", "")):
+        page = await api.client.get("/ui/drafts", headers=bearer(user))
+        assert f'data-count="drafts">{count}<' in await page.text()
+
+
+async def test_a_start_closes_the_draft_whose_apply_was_interrupted(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        api = Api(bus.client)
+        other = await api.edit()
+        await api("write", **await api.planned(seen(await api.submit())), reason="agreed")
+    async with open_page_bus(tmp_path, (tmp_path / "routes.toml").read_text()) as bus:
+        await applying.close_interrupted(create_control_bus(bus.harness.bus))
+        assert [seen(item) for item in (await Api(bus.client)("/drafts"))["drafts"]] == [other]
+        audit = await bus.client.get("/ui/audit", headers=bearer("ada"))
+        assert "New route acme by erika; agreed" in await audit.text()
+
+
+async def test_an_edit_after_an_interrupted_apply_is_kept(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        api = Api(bus.client)
+        draft = await api.edit()
+        await api("write", **await api.planned(draft))
+        await api("save", **seen(await api("show", **draft)), text="# later")
+    async with open_page_bus(tmp_path, (tmp_path / "routes.toml").read_text()) as bus:
+        await applying.close_interrupted(create_control_bus(bus.harness.bus))
+        assert (await Api(bus.client)("show", **draft))["text"] == "# later"
+
+
+async def test_a_draft_keeps_a_table_that_only_the_store_has(tmp_path: Path) -> None:
+    old, stored = b"code\na\n", stored_path(tmp_path / "var", "a.csv")
+    stored.parent.mkdir(parents=True)
+    stored.write_bytes(msgspec.msgpack.encode(StoredTable([version_of(old)], old + b"b\n")))
+    config = CONFIG + '[lookup.a]\ncsv = "a.csv"\nkey = "code"'
+    async with open_page_bus(tmp_path, config, {"lookups/a.csv": old}, sources=True) as bus:
+        api = Api(bus.client)
+        await api("apply", "olga", **await api.planned(seen(await api.submit()), "olga"))
+        assert len(bus.harness.bus.config.lookups["a"].rows) == 2
+
+
+async def test_typed_text_is_shown_again_when_its_draft_is_gone(api: Api) -> None:
+    draft = await api.edit()
+    await api("discard", **draft)
+    form = {"revision": draft["revision"], "text": "# an hour of work"}
+    page = await api.client.post(f"/ui/drafts/{draft['draft']}", data=form, headers=bearer("ada"))
+    assert (page.status, form["text"] in await page.text()) == (404, True)
+
+
+async def sign_and_apply(api: Api, folder: Path) -> None:
+    draft = await api.edit()
+    plan = await api("plan", **draft)
+    assert (await api("apply", status=409, **draft, plan=plan["hash"]))["code"] == "S572"
+    assert "number =" in (folder / "routes.toml").read_text()
+    await api("/approve", plan=plan["hash"], wanted=plan["stable"][1], key=key_of("sam"))
+    assert (await api("apply", **draft, plan=plan["hash"]))["hash"] == plan["wanted"]
+    assert (await api("/drafts"))["drafts"] == (await api("/status"))["problems"] == []
+
+
+async def test_the_file_is_written_only_with_its_signatures(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, SIGNED, {"keys": KEYS}, sources=True) as bus:
+        await sign_and_apply(Api(bus.client), tmp_path)
+
+
+@pytest.mark.slow
+def test_all_workers_get_a_signed_draft(tmp_path: Path) -> None:
+    async def use() -> None:
+        connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))
+        async with aiohttp.ClientSession("http://localhost", connector=connector) as session:
+            api = Api(session)
+            await sign_and_apply(api, tmp_path)
+            assert (await api("show", **await api.edit('"out"', '"other"')))["is_valid"]
+            (tmp_path / "routes.toml").write_text(SIGNED)
+            assert "routes.toml changed" in str((await api("/status"))["problems"])
+
+    (tmp_path / "keys").write_text(KEYS)
+    with CommandBus(tmp_path, SIGNED).running("--workers", "2"):
+        asyncio.run(use())

@@ -1,0 +1,42 @@
+"""The stores that earlier releases have written can be encrypted. `.ci/compat` runs them without encryption."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.encryption import OLD_KEY, cipher_of
+from support.releases import RELEASE_ARCHIVES, unpack_stores
+
+from esb.clock import SystemClock
+from esb.engine.store.opening import open_store
+from esb.engine.store.store import Store
+
+VALUE = 'ä€😀 \\"q\\" <b>'.encode()
+"""A part of the orders in each of these stores."""
+
+
+async def contents(store: Store) -> tuple[object, ...]:
+    numbers = await store.read(lambda db: db.execute("SELECT id FROM body").fetchall())
+    journeys = [await store.journey(item.uid) for item in await store.messages(limit=10_000)]
+    return journeys, [await store.read_body(number) for (number,) in numbers]
+
+
+def files_with_value(folder: Path) -> list[Path]:
+    return [path for path in folder.rglob("*") if path.is_file() and VALUE in path.read_bytes()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("archive", RELEASE_ARCHIVES, ids=lambda archive: archive.name)
+async def test_a_store_of_an_earlier_release_is_encrypted_and_keeps_all(tmp_path: Path, archive: Path) -> None:
+    stores = unpack_stores(archive, tmp_path)
+    assert len(stores) >= 2 and files_with_value(tmp_path)
+    for folder in stores:
+        async with open_store(folder, clock=SystemClock(), durable=False) as store:
+            before = await contents(store)
+        async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher_of(OLD_KEY)) as store:
+            await store.conversion.run_once()
+            assert await contents(store) == before
+            assert (await store.check_accounting()).balanced
+    assert files_with_value(tmp_path) == []
+    assert {path.suffix for path in tmp_path.glob("**/bodies/*")} == {".enc"}

@@ -1,0 +1,141 @@
+"""A change in the messages is reported until an operator agrees. No payload is stored for it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.journal import list_actions
+from esb.admin.monitoring.status import read_status
+from esb.admin.store_access import writable_access
+from esb.clock import VirtualClock
+from esb.config.loader import load
+from esb.features.quality import drift_detector as noticing
+from esb.features.quality import field_profile
+from esb.features.quality.endpoints import accept_drift, score_routes
+from esb.features.quality.field_profile import BLOCK_MESSAGES, LEARNING_MESSAGES, Baseline
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Harness, open_config_harness, open_harness
+
+CONFIG = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }]
+to = ["erp"]
+"""
+
+
+def order(number: int, **other: Any) -> dict[str, Any]:
+    return {"id": f"order {number}", "state": "new" if number % 2 else "paid", "lines": [{"qty": number}], **other}
+
+
+def learnt() -> Baseline:
+    baseline = Baseline()
+    for number in range(LEARNING_MESSAGES):
+        baseline.learn(order(number, note="x"), b"key", 1.0)
+    assert baseline.news == {}
+    return baseline
+
+
+@pytest.mark.parametrize(
+    ("other", "output"),
+    [
+        ({}, []),
+        ({"colour": "red"}, ["body.colour is new"]),
+        ({"lines": [{"qty": 1}, {"qty": "2"}]}, ["body.lines[].qty is a text, was a number"]),
+        ({"state": "lost"}, ["body.state has a value that is new"]),
+        ({"id": "another"}, []),
+    ],
+)
+def test_a_new_field_or_value_is_reported_once(other: dict[str, Any], output: list[str]) -> None:
+    baseline = learnt()
+    for _ in range(2):
+        baseline.learn({**order(1, note="x"), **other}, b"key", 2.0)
+    assert list(baseline.news) == output
+
+
+def test_a_field_that_goes_missing_is_reported_with_its_share() -> None:
+    baseline = learnt()
+    for number in range(BLOCK_MESSAGES):
+        baseline.learn(order(number, note=None if number % 2 else "x"), b"key", 2.0)
+    assert list(baseline.news) == ["body.note is missing in 50% of messages, was 0%"]
+
+
+def test_an_hour_with_many_more_or_fewer_messages_is_reported() -> None:
+    for last, output in ((100, []), (501, ["501 messages arrived in an hour; usual: 100"]), (0, ["0 messages"])):
+        baseline = Baseline(hour=99)
+        baseline.compare_volume({**dict.fromkeys(range(76, 100), 100), 100: last}, 100, 1.0)
+        assert [new[: len(text)] for new, text in zip(baseline.news, output, strict=True)] == output
+
+
+def control_of(bus: Harness) -> ControlBus:
+    return ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
+
+
+async def send(bus: Harness, *bodies: Any) -> None:
+    for body in bodies:
+        await bus.send("orders", json.dumps(body))
+    await bus.settled()
+    await bus.bus.drift_detector.check()
+
+
+async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_and_no_payload_is_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 20)
+    monkeypatch.setattr(noticing, "MAX_PER_ROUTE", 50)
+    (tmp_path / "routes.toml").write_text(CONFIG)
+    registry, clock = load_plugins(), VirtualClock()
+    config = load(tmp_path / "routes.toml", registry)
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
+        await send(bus, *(order(number) for number in range(30)))
+        await send(bus, order(30, colour="red"))
+    async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
+        control = control_of(bus)
+        [reported] = (await score_routes(control, {}))["drift"]
+        assert (reported["name"], [new["name"] for new in reported["news"]]) == ("orders", ["body.colour is new"])
+        problems = (await read_status(control, {}))["problems"]
+        assert ("drift.orders", "body.colour is new: esb quality") in [
+            (item["component"], item["reason"]) for item in problems
+        ]
+        kept = await bus.bus.store.checkpoint("drift.orders")
+        assert kept is not None
+        assert not any(word in kept for word in (b"paid", b"red", b"order 1"))
+        assert (await accept_drift(control, {"route": "orders", "actor": "ann"}))["agreed"] == 1
+        await send(bus, order(31, colour="blue"))
+        assert (await score_routes(control, {}))["drift"] == []
+        assert [act["what"] for act in (await list_actions(control, {}))["actions"]] == ["agree"]
+
+
+@pytest.mark.parametrize(
+    ("header", "row", "news"),
+    [
+        ("id,amount,day,note", "7,9.50,2026-03-02,12", []),
+        ("id,amount,day,note,colour", "7,9.50,2026-03-02,n,red", ["body.colour is new"]),
+        ("id,amount,day,note", '7,"9,50",2026-03-02,n', ["body.amount is a number with a comma, was a number"]),
+        ("id,amount,day,note", "7,9.50,02.03.2026,n", ["body.day is a date with dots, was a date with hyphens"]),
+        ("id,amount,day,note", "7,,2026-03-02,n", ["body.amount is missing in 100% of messages, was 0%"]),
+    ],
+)
+async def test_the_rows_of_a_large_file_are_compared_with_those_of_the_file_before(
+    header: str, row: str, news: list[str]
+) -> None:
+    config = CONFIG.replace('{ read = "json" }', '{ read = "csv" }, { split = "rows" }')
+    usual = "".join(f"{n},{n}.25,2026-03-01,{'text ' * 70}{n}\n" for n in range(LEARNING_MESSAGES))
+    assert len(usual) > noticing.MAX_BODY_BYTES
+    async with open_harness(config) as bus:
+        for file in (f"id,amount,day,note\n{usual}", f"{header}\n" + f"{row}\n" * BLOCK_MESSAGES):
+            await bus.send("orders", file)
+            await bus.settled()
+            await bus.bus.drift_detector.check()
+        drift = (await score_routes(control_of(bus), {}))["drift"]
+        assert [new["name"] for route in drift for new in route["news"]] == news

@@ -1,0 +1,99 @@
+"""With workers the page and the command replay the dead letters of all of them, each once."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from support.command_bus import CommandBus
+from support.http_peer import answer, peer
+from support.waiting import until
+
+from esb.engine.store.sqlite.locations import worker_folder
+from esb.features.workers.workers_api import WorkersClient
+
+pytestmark = pytest.mark.slow
+
+CONFIG = """
+esb = 1
+[defaults]
+owner = "ops@example.org"
+[target.erp]
+http = "POST {erp}"
+[route.orders]
+from = {{ memory = "orders" }}
+to = ["erp"]
+"""
+
+
+async def test_a_replay_of_the_page_is_stopped_by_a_command_that_then_sends_the_rest(tmp_path: Path) -> None:
+    async with peer(*[answer(422)] * 4) as erp:
+        bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))
+        workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
+        connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))
+        async with (
+            bus.running_beside("--workers", "2"),
+            aiohttp.ClientSession("http://esb", connector=connector) as page,
+        ):
+
+            async def get(path: str) -> Any:
+                return await (await page.get(path, raise_for_status=True)).json()
+
+            async def are_dead() -> bool:
+                return len((await get("/held/dead"))["deliveries"]) == 4
+
+            async def has_begun() -> bool:
+                return (await get(f"/replays/{form['name']}"))["succeeded"] == 2
+
+            for number, worker in enumerate("1122"):
+                order = {"route": "orders", "body": base64.b64encode(b"%d" % number).decode()}
+                assert (await workers.request_worker(worker, "POST", "/inject", json.dumps(order).encode()))[0] == 200
+            await until(are_dead)
+            dry_run = await (await page.get("/ui/held/dead/replay")).text()
+            form = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', dry_run)) | {
+                "rate": "1/d",
+                "wait": "1h",
+            }
+            for _ in range(2):
+                assert "Stop the replay" in await (await page.post("/ui/held/dead/replay", data=form)).text()
+            await until(has_begun)
+            assert (await asyncio.to_thread(bus.json, "replays", "stop", form["name"]))["stopped"] == 2
+            (run,) = (await asyncio.to_thread(bus.json, "replays", "list"))["replays"]
+            assert (run["phase"], run["selected"], run["left"]) == ("stopped", 4, 2)
+            rest = await asyncio.to_thread(
+                bus.json, "dead", "replay", "--route", "orders", "--rate", "9/s", "--wait", "1h"
+            )
+            assert (rest["replayed"], rest["through"]) == (2, "sent")
+            assert sorted(item.body for item in erp.seen[4:]) == [b"0", b"1", b"2", b"3"]
+            assert (await get("/account"))["balanced"]
+
+
+async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) -> None:
+    async with peer(*[answer(422)] * 5) as erp:
+        bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))
+        workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
+
+        async def call(method: str, path: str, **fields: Any) -> Any:
+            return (await workers.request(method, path, json.dumps(fields).encode() if fields else b""))[1]
+
+        async def are_dead() -> bool:
+            return len((await call("GET", "/held/dead"))["deliveries"]) == 4
+
+        async def has_ended() -> bool:
+            return (await call("GET", "/replays/slow"))["phase"] != "running"
+
+        async with bus.running_beside("--workers", "2"):
+            for worker in "1122":
+                await workers.request_worker(worker, "POST", "/inject", b'{"route": "orders", "body": "MQ=="}')
+            await until(are_dead)
+            await call("POST", "/replays", name="slow", kind="dead", all=True, rate="1/d", wait="1h")
+            await until(has_ended)
+            run = await call("GET", "/replays/slow")
+    assert (run["phase"], len(run["failed"])) == ("failed", 1)
+    assert run["left"] >= 2

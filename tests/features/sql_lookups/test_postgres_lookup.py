@@ -1,0 +1,84 @@
+"""A lookup from PostgreSQL, against a server of Debian's with its data in a folder of the test."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.ports import free_port
+from support.servers.databases import PASSWORD, postgresql_server
+
+from esb.config.loader import load
+from esb.config.sections.lookups import read_queries
+from esb.features.sql_lookups.lookup_refresh import fetch
+from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
+from esb.plugin.registry import load_plugins
+
+pytestmark = pytest.mark.postgres
+
+CONFIG = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[secrets]
+shop = "env:SHOP"
+[lookup.products]
+sql = "SELECT sku, price, since, sold FROM product"
+url = "postgresql://esb@127.0.0.1:{port}/postgres"
+password = "secret:shop"
+key = "sku"
+types = {{ price = "decimal", sold = "bool" }}
+[target.out]
+memory = "out"
+[route.orders]
+from = {{ memory = "in" }}
+do = [{{ read = "json" }}, {{ enrich = "products", with = "{{body.sku}}", into = "body.product" }}]
+to = ["out"]
+"""
+
+
+@pytest.fixture(scope="module")
+def port() -> Iterator[int]:
+    with postgresql_server() as server:
+        server.run(
+            "CREATE TABLE product (sku text, price numeric(9, 2), since date, sold boolean);"
+            "INSERT INTO product VALUES ('B', 1.10, '2026-03-01', true), ('A', NULL, NULL, false);"
+        )
+        yield server.port
+
+
+def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp_path: Path) -> None:
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
+    registry = load_plugins()
+    (query,) = read_queries(load(tmp_path / "routes.toml", registry).raw_values)
+    assert fetch(tmp_path, query, {"secret:shop": PASSWORD}.__getitem__)
+    assert query.result_file(tmp_path).read_text() == (
+        '"sku","price","since","sold"\n"A","","","false"\n"B","1.10","2026-03-01","true"\n'
+    )
+    found = load(tmp_path / "routes.toml", registry).lookups["products"]
+    assert str(found.find("B")["price"]) == "1.10"
+    assert not fetch(tmp_path, query, {"secret:shop": PASSWORD}.__getitem__)
+
+
+def test_a_real_has_the_digits_that_the_server_shows(port: int, tmp_path: Path) -> None:
+    rows = read_rows(f"postgresql://esb@127.0.0.1:{port}/postgres", "SELECT 0.1::real AS rate", PASSWORD, tmp_path)
+    assert rows == b'"rate"\n"0.1"\n'
+
+
+@pytest.mark.parametrize(
+    ("sql", "password", "output"),
+    [
+        ("SELECT 1 AS one", "wrong", "password authentication failed"),
+        ("DELETE FROM product", PASSWORD, "read-only transaction"),
+        ("SELECT * FROM nowhere", PASSWORD, "does not exist"),
+    ],
+)
+def test_an_error_of_postgresql_is_reported(port: int, tmp_path: Path, sql: str, password: str, output: str) -> None:
+    with pytest.raises(LookupUnavailable, match=output):
+        read_rows(f"postgresql://esb@127.0.0.1:{port}/postgres", sql, password, tmp_path)
+
+
+def test_a_server_that_is_away_is_reported(tmp_path: Path) -> None:
+    with pytest.raises(LookupUnavailable, match="returned no rows"):
+        read_rows(f"postgresql://esb@127.0.0.1:{free_port()}/postgres", "SELECT 1", "", tmp_path)

@@ -1,0 +1,59 @@
+"""The store of a removed worker is kept while it holds anything, then it is archived (R28)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.store_builders import NOW, accept, opened, settle
+
+from esb.engine.store.sqlite.locations import find_stores, worker_folder
+from esb.features.workers.retired_stores import count_contents
+from esb.features.workers.supervisor import copy_source_positions, find_retired_workers
+from esb.features.workers.worker_group import WorkerGroup
+
+DAY = 86_400.0
+
+
+async def test_a_store_without_a_worker_is_kept_while_it_has_deliveries_keys_or_journeys_r28(tmp_path: Path) -> None:
+    folder = worker_folder(tmp_path, 2)
+    async with opened(folder) as store:
+        assert not count_contents(folder, NOW)
+        stored = await accept(store, "erp", "shop", key="k")
+        assert str(count_contents(folder, NOW)).startswith(
+            "2 waiting deliveries, 0 dead, parked or quarantined items, 1 idempotency"
+        )
+        await settle(store, stored.deliveries[0])
+        await settle(store, stored.deliveries[1], "dead")
+        found = count_contents(folder, NOW)
+        assert (found.waiting, found.held, found.keys, found.journeys) == (0, 1, 1, 1)
+        assert count_contents(folder, NOW + 400 * DAY).keys == 0
+        assert count_contents(folder, NOW + 400 * DAY), "a dead letter waits for a person for ever"
+    assert find_retired_workers(tmp_path, 1) == [2]
+    assert find_stores(tmp_path) == {2: folder}
+
+
+async def test_an_empty_store_is_archived_with_its_accounts_r28(tmp_path: Path) -> None:
+    for folder in (tmp_path, worker_folder(tmp_path, 1), worker_folder(tmp_path, 2)):
+        async with opened(folder):
+            pass
+    assert find_retired_workers(tmp_path, 1) == []
+    assert find_stores(tmp_path) == {1: worker_folder(tmp_path, 1)}
+    assert {
+        path.name.partition("-")[0] for path in (tmp_path / "retired").glob("*/") if (path / "esb.db").exists()
+    } == {
+        "0",
+        "2",
+    }
+
+
+async def test_workers_know_the_position_of_a_source_from_before_there_were_workers_r28(tmp_path: Path) -> None:
+    async with opened(tmp_path) as store:
+        await store.write(
+            lambda transaction: transaction.db.execute("INSERT INTO cursor (source, value) VALUES ('timer', x'07')")
+        )
+    copy_source_positions(tmp_path, 2)
+    crew = WorkerGroup(2, 2, tmp_path)
+    assert crew.read_checkpoint("timer") == b"\x07"
+    crew.save_checkpoint("timer", b"\x08")
+    copy_source_positions(tmp_path, 2)
+    assert crew.read_checkpoint("timer") == b"\x08"
