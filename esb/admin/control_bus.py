@@ -98,6 +98,10 @@ class ControlBus:
         """Writes the action of an operator to the journal."""
         await self.access.commit(lambda transaction: dead_letters.log_action(transaction, action, object))
 
+    def find_part(self, kind: type[T]) -> T | None:
+        """A part of the bus; None where the bus is stopped or has no such part."""
+        return None if self.bus is None else self.bus.parts.find(kind)
+
     def require_bus(self) -> Bus:
         """The running bus. Raises BusNotRunning."""
         if self.bus is None:

@@ -300,9 +300,9 @@ def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, An
 def _select_fields(path: str, fields: dict[str, Any]) -> dict[str, Any]:
     """Only the fields that the endpoint accepts in a body; not every endpoint has `actor`. A query needs no such
     filter, since the bus ignores its unknown parameters, and so does not import the engine with the endpoints."""
-    from esb.admin.endpoints import ENDPOINTS
+    from esb.admin.endpoints import list_endpoints
 
-    names = {item.name for endpoint in ENDPOINTS if endpoint.path == path for item in endpoint.parameters}
+    names = {item.name for endpoint in list_endpoints() if endpoint.path == path for item in endpoint.parameters}
     return {name: value for name, value in fields.items() if name in names or path == JOURNAL_PATH}
 
 

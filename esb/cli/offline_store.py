@@ -12,7 +12,7 @@ from esb.admin.access.payload_audit import VIEW_ACTION, describe_view, has_paylo
 from esb.admin.access.refusal_journal import REQUEST_REFUSED
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backup, parse_folder
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
@@ -77,7 +77,7 @@ def record_offline(config: Config, what: str, object: str, why: str = "") -> Non
 
 
 def _find_endpoint(method: str, path: str) -> Endpoint:
-    return next(endpoint for endpoint in ENDPOINTS if endpoint.method == method and endpoint.path == path)
+    return next(endpoint for endpoint in list_endpoints() if endpoint.method == method and endpoint.path == path)
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:

@@ -46,7 +46,6 @@ from esb.features.drafts.applying import close_interrupted
 from esb.features.page.commands import announce_page
 from esb.features.policy.policy_file import has_policy
 from esb.features.policy.verdict import check_rules, require_no_new_breach
-from esb.features.sql_lookups.lookup_refresh import refresh_periodically
 from esb.features.tables.table_changes import restore_stored
 from esb.features.tables.upkeep import keep_tables
 from esb.features.workers.backup import refuse_unfinished_restore
@@ -319,8 +318,6 @@ async def _run_bus(
         if group is None and config.bus.reload == "watch":
             bus.tasks.start(watch_files(lambda: bus.config, partial(reload, bus)), name="configuration file watcher")
         bus.tasks.start(run_probes(bus), name="probes")
-        if group is None or group.number == 1:
-            bus.tasks.start(refresh_periodically(bus, applies=group is None), name="lookups from databases")
         if group is None:
             bus.tasks.start(promote_automatically(bus), name="canary promotion")
         address = await stack.enter_async_context(serve_api(bus, metrics))

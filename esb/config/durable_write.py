@@ -1,4 +1,4 @@
-"""Replaces a file of the configuration."""
+"""Writes files so that they survive a crash."""
 
 from __future__ import annotations
 
@@ -28,11 +28,7 @@ def write_whole(path: Path, content: str | bytes) -> None:
         temporary.rename(path)
     finally:
         temporary.unlink(missing_ok=True)
-    folder = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+    fsync_folder(path.parent)
 
 
 def fsync_folder(folder: Path) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -49,13 +49,13 @@ from esb.engine.routing.probe_mark import ProbeResult
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.engine.routing.spans import Tracer
 from esb.engine.running_config import RunningConfig
+from esb.engine.slots import Setup, Slots
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
-from esb.engine.store.store import Store
-from esb.engine.tasks import Tasks, watched_tasks
+from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
 from esb.features.canary.canary_slot import CanarySlot
 from esb.features.cluster.nodes.key_routing import add_owner_targets
@@ -68,6 +68,7 @@ from esb.features.shadow.shadow_comparison import ShadowComparer, answer_reader,
 from esb.features.tables.row_uses import RowUses
 from esb.features.workers.rpc_server import AllWorkers, RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
+from esb.hooks import call_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -83,24 +84,20 @@ class Bus:
     """A bus with its parts, made by `open_bus`. `files_notice` explains why the configuration on disk does not run.
     `approval_warning` is set when the running configuration lacks approvals."""
 
-    def __init__(
-        self,
-        running: RunningConfig,
-        store: Store,
-        clock: Clock,
-        tasks: Tasks,
-        *,
-        counters: Counters,
-        workers: WorkerGroup | None,
-        adapt_config: Callable[[Config], Config],
-        tracer: Tracer | None = None,
-    ) -> None:
+    def __init__(self, setup: Setup, workers: WorkerGroup | None) -> None:
+        running, store, clock, tasks, slots = setup.running, setup.store, setup.clock, setup.tasks, setup.slots
+        tracer = slots.tracer
+        self.parts, self.slots, self.is_test = setup.parts, slots, setup.is_test
+        self.on_start: list[Callable[[], Awaitable[object]]] = []
+        """Awaited in their order when the engine runs."""
+        self.background: dict[str, Callable[[], Coroutine[object, object, None]]] = {}
+        """Tasks by name, which start after `on_start`."""
         config, services = running.config, running.services
         self.running = running
         self.store = store
         self.clock = clock
         self.tasks = tasks
-        self.adapt_config = adapt_config
+        self.adapt_config = slots.adapt_config
         self.started = clock.now()
         self.accepting = True
         self.change_lock, self.table_lock = asyncio.Lock(), asyncio.Lock()
@@ -109,7 +106,7 @@ class Bus:
         self.probes: dict[str, ProbeResult] = {}
         self.format_notes = FormatNotes(running, clock)
         services.format.on_note = self.format_notes.add
-        self.traffic = TrafficMeter(counters, clock)
+        self.traffic = TrafficMeter(slots.counters, clock)
         self.counters = QualityCounters(self.traffic)
         store.on_counted = self.traffic.count_made
 
@@ -119,7 +116,7 @@ class Bus:
         relay = OutboxRelay({})
         self.replies, self.policies = replies_of(config), policies_of(config)
         self.pending_replies = PendingReplies(clock)
-        self.planners = PlanRegistry(config, running.registry, store, clock)
+        self.planners = setup.planners
         self.row_uses = RowUses(running, self.planners, store)
         self.canary = CanarySlot(running, self.planners)
         self.subscriptions = Subscriptions(store)
@@ -314,6 +311,13 @@ class Bus:
         start(self.cluster.counters.run(), name="counters")
         start(self.cluster.counters.owner.run(), name="owner of the counters")
 
+    async def start_features(self) -> None:
+        """Runs the steps and starts the tasks that the hook `esb_open` has added."""
+        for step in self.on_start:
+            await step()
+        for name, work in self.background.items():
+            self.tasks.start(work(), name=name)
+
     def report_stopped(self) -> None:
         """Reports targets and routes that this machine cannot run as down."""
         for name, why in self.config.absent_targets.items():
@@ -354,6 +358,7 @@ async def open_bus(
     clock: Clock | None = None,
     counters: Counters | None = None,
     durable: bool = True,
+    is_test: bool = False,
     before_start: Callable[[Bus], None] | None = None,
     workers: WorkerGroup | None = None,
     adapt_config: Callable[[Config], Config] = lambda config: config,
@@ -380,19 +385,27 @@ async def open_bus(
         services = await stack.enter_async_context(
             BusServices(config, registry, clock, checkpoint=known.checkpoint, message_status=known.sender_status)
         )
+        planners = PlanRegistry(config, registry, store, clock)
+        slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them
         tasks = await stack.enter_async_context(watched_tasks())
         services.checkpoint_writer, services.position_reader = known.save_checkpoint, known.positions
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)
-        bus = Bus(
-            RunningConfig(config, registry, services), store, clock, tasks,
-            counters=counters or NullCounters(), workers=workers, tracer=tracer,
+        slots = Slots(
+            counters=counters or NullCounters(),
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
-        )  # fmt: skip
+            tracer=tracer,
+        )
+        setup = Setup(RunningConfig(config, registry, services), store, clock, tasks, planners, slots, is_test)
+        for block in call_hook(esb_slots, setup=setup):
+            await slot_blocks.enter_async_context(block)
+        bus = Bus(setup, workers)
         services.gate.count_refusal = bus.counters.refused
         services.gate.journal_refusal = (await stack.enter_async_context(open_refusal_journal(store, clock))).add_caller
         await bus.build(stack)
+        for block in call_hook(esb_open, bus=bus):
+            await stack.enter_async_context(block)
         if before_start is not None:
             before_start(bus)
         stack.enter_context(bus.watchdog.watching())
@@ -400,6 +413,7 @@ async def open_bus(
         await stack.enter_async_context(bus.cluster.workers.serve(requests))
         await bus.start()
         try:
+            await bus.start_features()
             yield bus
         finally:
             if bus.accepting:  # a bus that an operator has drained has waited for its deliveries already

@@ -25,8 +25,13 @@ class Maintenance:
         self.interval_s = MAINTENANCE_INTERVAL_S
         self.errors: dict[str, str] = {}
         self._clock = clock
-        self._jobs = jobs
+        self._jobs = list(jobs.items())
         self._wake = wake
+
+    def add(self, name: str, job: Job, *, before: str = "") -> None:
+        """Adds a job before the named one, or as the last."""
+        names = [known for known, _ in self._jobs]
+        self._jobs.insert(names.index(before) if before else len(names), (name, job))
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -36,7 +41,7 @@ class Maintenance:
 
     async def run_once(self) -> None:
         """A job that fails is logged and holds up no other."""
-        for name, job in self._jobs.items():
+        for name, job in self._jobs:
             try:
                 await job()
             except Exception as error:

@@ -1,1 +1,29 @@
-"""The features of esb, one in each folder."""
+"""The features of esb, one in each folder. Nothing outside this package imports them.
+
+A feature's `__init__.py` shows how it joins (`esb/hooks.py`), and `NEEDS` there names the features that it imports.
+"""
+
+from typing import Final
+
+FEATURES: Final = (
+    "workers",
+    "cluster",
+    "tracing",
+    "encryption",
+    "erasure",
+    "quality",
+    "caller_limits",
+    "counters",
+    "policy",
+    "page",
+    "replay",
+    "drafts",
+    "tables",
+    "shadow",
+    "canary",
+    "sql_lookups",
+    "alerts",
+    "report",
+    "catalog",
+)
+"""The order of their hooks, and so of their jobs and problems."""

@@ -431,6 +431,6 @@ async def open_config_harness(
 
     adapt_config = partial(settings.apply, doubles=doubles)
     async with open_bus(
-        test_config, registry, clock=clock, durable=False, before_start=prepare, adapt_config=adapt_config
+        test_config, registry, clock=clock, durable=False, is_test=True, before_start=prepare, adapt_config=adapt_config
     ) as bus:
         yield Harness(bus, clock, doubles, settings, 0.001 if sources or real else 0.0)

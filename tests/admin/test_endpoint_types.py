@@ -13,7 +13,7 @@ from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, Impac
 from esb.admin.control_bus import ControlBus
 from esb.admin.dry_run.explain import Explanation
 from esb.admin.dry_run.impact import DifferenceGroup, Impact
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.endpoint import Parameter
 from esb.admin.messages.step_view import ExplanationJson
 from esb.admin.monitoring.health import read_health
@@ -27,7 +27,7 @@ def types_within(kind: Any) -> Iterator[Any]:
         yield from types_within(inner)
 
 
-@pytest.mark.parametrize("endpoint", ENDPOINTS, ids=lambda item: f"{item.method} {item.path}")
+@pytest.mark.parametrize("endpoint", list_endpoints(), ids=lambda item: f"{item.method} {item.path}")
 def test_a_handler_takes_the_request_of_its_endpoint_and_returns_typed_fields(endpoint: Endpoint) -> None:
     handler = endpoint.handler
     hints = get_type_hints(handler)

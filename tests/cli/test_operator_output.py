@@ -13,7 +13,7 @@ from support.command_bus import CommandBus
 from support.waiting import block_until
 
 import esb.cli
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store.last_messages import read_last_messages
 from esb.cli.config_files import load_config
@@ -201,7 +201,7 @@ def test_text_that_is_not_utf_8_is_refused(shop: CommandBus) -> None:
         result = shop.call(*words, "sp\udce4ter")
         assert (result.exit_code, "is not UTF-8" in result.stderr) == (2, True)
     assert shop.json("status")["targets"][1]["paused"] == ""
-    pause = next(item for item in ENDPOINTS if item.path == "/pause")
+    pause = next(item for item in list_endpoints() if item.path == "/pause")
     with pytest.raises(BadRequest, match="reason is not UTF-8"):
         pause.parse({"body": {"scope": "target", "reason": "\udce4"}})
 

@@ -16,7 +16,7 @@ from support.command_bus import CommandBus
 from support.waiting import block_until
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.store_access import writable_access
 from esb.cli.top_view import draw_overview
 from esb.clock import SystemClock
@@ -49,7 +49,7 @@ def test_top_and_report_have_the_figures_of_all_workers_and_of_a_stopped_bus(tmp
 async def test_top_fits_a_small_window_with_problems_first_and_reasons_as_text():
     async with open_harness(BEGIN + "".join(ROUTE.format(f"route-{n:02}", n) for n in range(40)), sources=True) as bus:
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
-        handlers = {item.path: item.handler for item in ENDPOINTS if item.method == "GET"}
+        handlers = {item.path: item.handler for item in list_endpoints() if item.method == "GET"}
         status, traffic = await handlers["/status"](control, {}), await handlers["/traffic"](control, {})
     status["problems"].append(
         {"component": "route.route-33", "state": "down", "reason": "[bold]\x1b[2J:smile:", "since": None}

@@ -9,6 +9,7 @@ CATALOGS = {
     "esb/plugin/on_demand.py": "the shipped plugins in ON_DEMAND",
     "esb/plugin/registry.py": "the other plugins",
     "esb/plugin/samples.py": "lazy_peer, which only plugins of others call",
+    "esb/hooks.py": "the features in FEATURES",
     "esb/cli/__init__.py": "the commands in COMMANDS",
 }
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from esb import Delivery, Rejected, Reply, Unavailable
 from esb.admin.api.http_api import create_control_bus
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.config.loader import load
 from esb.features.erasure.erasures import FINISH_INTERVAL_S
 from esb.plugin.registry import load_plugins
@@ -165,7 +165,7 @@ def files_with(folder: Path, mark: str) -> list[str]:
 
 async def call(bus: Harness, verb: str, **fields: Any) -> Any:
     """The response of an endpoint for subjects."""
-    (endpoint,) = [item for item in ENDPOINTS if item.path == f"/subject/{verb}"]
+    (endpoint,) = [item for item in list_endpoints() if item.path == f"/subject/{verb}"]
     return await endpoint.handler(create_control_bus(bus.bus), {"actor": "ada", **fields})
 
 

@@ -51,7 +51,7 @@ from esb.admin.api.addresses import (
 )
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
@@ -121,7 +121,7 @@ class AdminApi:
             self._sign_in.add_to(app)
         app.middlewares.append(self._check_request)
         self._refusals.add_to(app)
-        for endpoint in ENDPOINTS:
+        for endpoint in list_endpoints():
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
         app.router.add_get("/metrics", self._serve_metrics)
         app.router.add_get("/openapi.json", self._serve_openapi)

@@ -3,27 +3,21 @@ document and the command line use this list."""
 
 from __future__ import annotations
 
-from typing import Final
+from functools import cache
 
-from esb.admin.endpoints.configuration import CONFIGURATION_ENDPOINTS
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.endpoints.held import HELD_ENDPOINTS
-from esb.admin.endpoints.messages import MESSAGES_ENDPOINTS
-from esb.admin.endpoints.monitoring import MONITORING_ENDPOINTS
-from esb.admin.endpoints.operation import OPERATION_ENDPOINTS
-from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
-from esb.features.erasure.endpoints import SUBJECT_ENDPOINTS
-from esb.features.tables.endpoints import TABLES_ENDPOINTS
+from esb.hooks import call_hook, esb_endpoints
 
-__all__ = ["ENDPOINTS", "Endpoint"]
+__all__ = ["Endpoint", "find_endpoint", "list_endpoints"]
 
-ENDPOINTS: Final[tuple[Endpoint, ...]] = (
-    *MONITORING_ENDPOINTS,
-    *MESSAGES_ENDPOINTS,
-    *HELD_ENDPOINTS,
-    *DRAFT_ENDPOINTS,
-    *CONFIGURATION_ENDPOINTS,
-    *OPERATION_ENDPOINTS,
-    *SUBJECT_ENDPOINTS,
-    *TABLES_ENDPOINTS,
-)
+
+@cache
+def list_endpoints() -> tuple[Endpoint, ...]:
+    """The endpoints of the admin API itself, then those of the features."""
+    return tuple(endpoint for endpoints in call_hook(esb_endpoints) for endpoint in endpoints)
+
+
+@cache
+def find_endpoint(method: str, path: str) -> Endpoint:
+    """The endpoint with this declared path. Raises KeyError."""
+    return {(item.method, item.path): item for item in list_endpoints()}[method, path]

@@ -17,6 +17,7 @@ from esb.features.counters.acknowledgements import acknowledgement_problems
 from esb.features.counters.endpoints import counter_problems
 from esb.features.encryption.status import encryption_problems
 from esb.features.quality import field_profile
+from esb.hooks import call_hook, esb_status
 
 MAX_FORMAT_PROBLEMS: Final = 10
 
@@ -68,6 +69,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await _disk_config_problems(control),
         *await _drift_problems(control),
         *_format_problems(control),
+        *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
         *await counter_problems(control),
         *await acknowledgement_problems(control),
     ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import shutil
-from typing import NotRequired, TypedDict
+from typing import NotRequired, TypedDict, cast
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
@@ -21,6 +21,7 @@ from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, l
 from esb.features.shadow import shadow_answers
 from esb.features.shadow.endpoints import ComparisonCounts
 from esb.features.shadow.shadow_comparison import compared_targets
+from esb.hooks import call_hook, esb_status
 
 
 class CanaryFigures(TypedDict):
@@ -82,7 +83,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     stored = await read_stored_figures(control)
     incidents = await read_incidents(control.query)
     running = control.bus is not None
-    return {
+    status: BusStatus = {
         "bus": control.config.bus.name,
         "running": running,
         "started": None if control.bus is None else format_time(control.bus.started),
@@ -107,6 +108,9 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "compared": await _comparison_figures(control),
         "held": await _count_held(control),
     }
+    for part in call_hook(esb_status):
+        status.update(cast(BusStatus, await part.fields(control)))
+    return status
 
 
 async def _count_held(control: ControlBus) -> list[HeldCounts]:

@@ -14,7 +14,7 @@ from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
 from esb.engine.cluster import Cluster
@@ -95,7 +95,7 @@ class ClusterQuery:
 
 def find_endpoint(method: str, path: str) -> Endpoint:
     """An endpoint that other nodes may call. Raises NotFound."""
-    for endpoint in ENDPOINTS:
+    for endpoint in list_endpoints():
         if (endpoint.method, endpoint.path) == (method, path) and not endpoint.is_local:
             return endpoint
     raise NotFound(f"{_UNKNOWN_REQUEST} {method} {path}"[:100])

@@ -13,14 +13,13 @@ from msgspec import Struct
 from esb.admin.access.refusal_audit import PAGE_REFUSAL
 from esb.admin.access.rights import Principal, authorize, principal_of, require_access
 from esb.admin.api.problem_responses import error_response
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.page.rendering import render
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
-_ENDPOINTS: Final = {(item.method, item.path): item for item in ENDPOINTS}
 
 
 class Refused(Exception):
@@ -75,7 +74,7 @@ class Visit:
         return await self._call("POST", path, parameters)
 
     async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
-        endpoint = _ENDPOINTS[method, path]
+        endpoint = find_endpoint(method, path)
         given = {name: value for name, value in parameters.items() if value is not None}
         if unknown := given.keys() - {item.name for item in endpoint.parameters}:
             raise TypeError(f"{method} {path} has no parameter {', '.join(sorted(unknown))}")
@@ -94,8 +93,8 @@ class Visit:
         """The reason why this person may not call an endpoint; "" when it is allowed."""
         try:
             for route in self.routes if method == "POST" else ():
-                require_access(self.principal, _ENDPOINTS[method, path], route)
-            authorize(self.principal, _ENDPOINTS[method, path], {})
+                require_access(self.principal, find_endpoint(method, path), route)
+            authorize(self.principal, find_endpoint(method, path), {})
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]
         return ""

@@ -1,1 +1,26 @@
 """Lookups whose rows come from a database."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.engine.bus import Bus
+
+
+@hook
+@asynccontextmanager
+async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    from esb.features.sql_lookups.lookup_refresh import refresh_periodically
+
+    workers = bus.cluster.workers
+    if not bus.is_test and workers.number <= 1:
+        bus.background["lookups from databases"] = partial(
+            refresh_periodically, bus, applies=workers.own_folder is None
+        )
+    yield

@@ -32,7 +32,7 @@ from esb.admin.api.problem_responses import problem
 from esb.admin.changes.applying import CANNOT_PROMOTE, NoCanary
 from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
 from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.operation.backup import back_up_workers
@@ -63,7 +63,7 @@ _ONE_WORKER_PATHS: Final = frozenset({
 them."""
 _ALL_OR_NONE_PATHS: Final = frozenset({"/apply", "/reload", "/rollback", "/canary/start", "/canary/promote"})
 """Changes that all workers make, or none."""
-_LOCAL_PATHS: Final = frozenset(endpoint.path for endpoint in ENDPOINTS if endpoint.is_local)
+_LOCAL_PATHS: Final = frozenset(endpoint.path for endpoint in list_endpoints() if endpoint.is_local)
 """Requests that concern only this machine."""
 _METRIC_LINE: Final = re.compile(r"([a-zA-Z_:][\w:]*)(\{(.*)\})? (\S+.*)")
 

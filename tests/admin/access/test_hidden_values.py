@@ -20,7 +20,7 @@ from esb import Reply
 from esb.admin.access.redactor import NO_RIGHT, Redactor
 from esb.admin.changes import applying as config_versions
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries
 from esb.admin.store_access import open_read_access, writable_access
@@ -140,7 +140,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     while (await show_replay(control, {"name": "again"}))["phase"] == "running":
         await bus.advance(0.1)
     draft = (await open_file(control, {}))["draft"]
-    for door in (door for door in ENDPOINTS if door.method == "GET"):
+    for door in (door for door in list_endpoints() if door.method == "GET"):
         config = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
         if door.path in ("/tables/review", "/tables/affected"):  # they need a table's file: tests/admin/tables
             continue

@@ -22,7 +22,7 @@ from support.ports import free_port
 from support.users import bearer
 
 from esb.admin.api.http_api import AdminApi, serve_api
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.cli import esb
@@ -103,7 +103,7 @@ def all_requests(bus: Bus, ids: Sequence[str], held: Sequence[str]) -> Iterator[
         "body": pasted, "route": "python", "target": "busy", "table": bus.config.hash, "ids": [*held], "given": {},
         "expect": {}, "deliveries": [], "place": str(bus.config.folder / "other"), "scope": "target",
     }  # fmt: skip
-    endpoints = {(item.method, item.path): item for item in ENDPOINTS}
+    endpoints = {(item.method, item.path): item for item in list_endpoints()}
     for route in AdminApi(bus, Metrics()).build_application().router.routes():
         path = route.resource.canonical
         choices = {"kind": KINDS, "scope": ["target"], "table": [bus.config.hash], "id": ids}

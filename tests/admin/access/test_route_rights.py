@@ -21,7 +21,7 @@ from esb.admin.access.rights import Principal, with_grants
 from esb.admin.api.http_api import create_control_bus
 from esb.admin.api.merge_responses import MemberResponse, merge_responses, merge_values
 from esb.admin.api.problem_responses import error_response
-from esb.admin.endpoints import ENDPOINTS, Endpoint, scopes
+from esb.admin.endpoints import Endpoint, list_endpoints, scopes
 from esb.admin.request_parsing import WITHHELD, Forbidden, NotFound
 from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
@@ -116,7 +116,7 @@ def list_unaimed(endpoint: Endpoint) -> Iterator[dict[str, Any]]:
 
 async def test_an_endpoint_needs_its_right_and_one_without_a_scope_is_refused(bus: PageBus) -> None:
     uid = (await ids_of(bus, "shop"))[1]
-    for endpoint in ENDPOINTS:
+    for endpoint in list_endpoints():
         if endpoint.needed_role == "editor":  # tables and forms name their users
             continue
         for right in (*RIGHTS, "all"):
@@ -132,7 +132,7 @@ async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
     assert (await call(bus, "ada", "/replays", name="payroll", kind="delivered", all=True, route="payroll"))[0] == 200
     await bus.harness.advance(60)
     others, before = await ids_of(bus, "payroll"), await call(bus, "ada", "/messages?route=payroll")
-    for endpoint in (item for item in ENDPOINTS if item.needed_role != "editor"):
+    for endpoint in (item for item in list_endpoints() if item.needed_role != "editor"):
         status, text = await ask(bus, "all", endpoint, aim_at(endpoint, "payroll", others[1]))
         named = {item.name for item in endpoint.parameters} & {"route", "target", "id", "name"}
         assert status == 403 or not named, (endpoint.path, text)
@@ -225,7 +225,7 @@ async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bu
     limited += (scopes.SEE_REPLAY, scopes.SEE_OWN_TARGET)
     control = create_control_bus(bus.harness.bus)
     request = {"within": "shop", "scope": "target", "name": "archive", "target": "shop-erp", "route": "shop", "ids": []}
-    for endpoint in (item for item in ENDPOINTS if item.method == "GET" and item.scope not in (None, *limited)):
+    for endpoint in (item for item in list_endpoints() if item.method == "GET" and item.scope not in (None, *limited)):
 
         async def add_fields(*arguments: Any, handler: Any = endpoint.handler) -> Any:
             return {**await handler(*arguments), "text": OTHER, "map": {OTHER: 1}, "list": [OTHER]}
@@ -302,7 +302,7 @@ async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -
         assert "draft" in draft, draft
         values = {"table": "wages.csv", "draft": draft["draft"], "revision": draft["revision"], "plan": "0" * 12}
         values |= {"changes": [], "version": "0", "reason": "test"}
-        for endpoint in (item for item in ENDPOINTS if item.needed_role == "editor"):
+        for endpoint in (item for item in list_endpoints() if item.needed_role == "editor"):
             status, answer = await ask(bus, "all", endpoint, values)
             is_list = endpoint.path in ("/tables", "/drafts")
             assert (status == 200, status < 500, OTHER in answer) == (is_list, True, False), (endpoint.path, answer)

@@ -17,7 +17,7 @@ from playwright.async_api import async_playwright
 from support.waiting import until
 
 from esb.admin.api.http_api import AdminApi
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
@@ -230,8 +230,8 @@ async def test_metrics_count_by_route_and_target(served: Served) -> None:
 
 async def test_every_endpoint_is_in_the_document_and_answers_invalid_input_with_a_problem(served: Served) -> None:
     _, found, _ = await served.get("/openapi.json")
-    assert found["paths"].keys() == {door.path for door in ENDPOINTS}
-    for door in ENDPOINTS:
+    assert found["paths"].keys() == {door.path for door in list_endpoints()}
+    for door in list_endpoints():
         path = door.path.replace("{id}", "no-such-id").replace("{kind}", "nothing")
         if door.method == "POST":
             status, output = await served.post(path, {"no such": 1})

@@ -13,7 +13,7 @@ from support.subject_bus import call, finish
 from support.waiting import until
 
 from esb.admin.api.http_api import create_control_bus
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.engine.routing.compiled_route import fill_template
 from esb.expressions import Environment
 from esb.plugin.option_types import AS_KEY
@@ -262,7 +262,7 @@ async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
 
 
 async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
-    [endpoint] = [item for item in ENDPOINTS if item.path == path]
+    [endpoint] = [item for item in list_endpoints() if item.path == path]
     response = await endpoint.handler(create_control_bus(bus.bus), request)
     return [item["keys"]["k"] for item in response["found" if path == "/search" else "messages"]]
 

@@ -12,7 +12,7 @@ from support.http_peer import peer
 from support.interchanges import PAIR, control, functional_ack, isa13, problems, ship, shipment, shipping
 from support.store_builders import accept, opened, rows_of
 
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.status import read_status
 from esb.admin.operation.pauses import resume
@@ -53,7 +53,7 @@ async def test_a_wrong_name_or_number_is_refused(name: str, number: object) -> N
 
 
 def test_a_viewer_may_read_and_only_an_operator_may_change() -> None:
-    roles = {item.path: item.needed_role for item in ENDPOINTS if item.path.startswith(("/counters", "/acks"))}
+    roles = {item.path: item.needed_role for item in list_endpoints() if item.path.startswith(("/counters", "/acks"))}
     changes = dict.fromkeys(["/counters/set", "/counters/confirm", "/acks/close"], "operator")
     assert roles == {"/counters": "viewer", "/acks": "viewer", **changes}
 

@@ -24,7 +24,7 @@ from esb import Reply
 from esb.admin.access.payload_audit import describe_view
 from esb.admin.access.quoted_values import hide_quoted
 from esb.admin.access.rights import ROLES, Principal
-from esb.admin.endpoints import ENDPOINTS, Endpoint
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.errors import DeliveryError, Rejected, StoreError, Unavailable
 from esb.features.page.live import LivePages
 from esb.features.page.site import PAGES
@@ -97,7 +97,7 @@ async def list_views(bus: PageBus, actor: str) -> list[str]:
 
 async def test_nothing_but_the_form_and_static_files_is_open_without_signing_in(bus: PageBus) -> None:
     routes = [(route.method, route.resource.canonical) for route in bus.client.app.router.routes()]
-    assert len(routes) > len(ENDPOINTS) + len(PAGES)
+    assert len(routes) > len(list_endpoints()) + len(PAGES)
     for method, path in routes:
         if path not in ("/login", "/logout", "/style.css", "/static/{name}"):
             response = await bus.client.request(method, next(fill(path, ["x"])), allow_redirects=False)
@@ -106,8 +106,8 @@ async def test_nothing_but_the_form_and_static_files_is_open_without_signing_in(
 
 
 async def test_every_endpoint_refuses_the_roles_below_its_own(bus: PageBus) -> None:
-    assert {item.path for item in ENDPOINTS if item.needed_role == "admin"} >= ADMIN_ONLY
-    for endpoint in ENDPOINTS:
+    assert {item.path for item in list_endpoints() if item.needed_role == "admin"} >= ADMIN_ONLY
+    for endpoint in list_endpoints():
         for role in ROLES[: ROLES.index(endpoint.needed_role)]:
             path, headers = next(fill(endpoint.path, ["x"])), bearer(USER_OF_ROLE[role])
             response = await bus.client.request(endpoint.method, path, json={}, headers=headers)
@@ -147,7 +147,7 @@ async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_witho
     ids = await list_ids(bus)
     deliveries = [row["id"] for uid in ids for row in (await read(bus, "vera", f"/messages/{uid}"))["deliveries"]]
     showing = set()
-    for item in (*ENDPOINTS, *PAGES):
+    for item in (*list_endpoints(), *PAGES):
         takes = {parameter.name for parameter in getattr(item, "parameters", ())}
         query = [(name, "1") for name in ("body", "answers", "steps") if name in takes]
         query += [("ids", name) for name in deliveries if item.path == "/deliveries"]
@@ -157,7 +157,7 @@ async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_witho
             assert response.status != 500, path
             assert MARK not in text, path
             assert base64.b64encode(MARK.encode()).decode()[:12] not in text, path
-            if item in ENDPOINTS:
+            if item in list_endpoints():
                 text = await (await bus.client.get(path, params=query, headers=bearer("ada"))).text()
                 if MARK in re.sub(r"; it is \\\"\w+", "", text):  # a reason quotes one value, and is no view
                     showing.add(path)
@@ -180,7 +180,7 @@ async def test_a_user_without_the_right_still_sees_what_happened(bus: PageBus) -
 
 
 async def test_a_view_of_the_log_is_recorded_without_its_lines() -> None:
-    (endpoint,) = (item for item in ENDPOINTS if item.path == "/log")
+    (endpoint,) = (item for item in list_endpoints() if item.path == "/log")
     assert describe_view(endpoint, {}, {"log": [{"id": "esb 000000000001"}]}) == "/log"
 
 
@@ -219,7 +219,7 @@ async def test_live_pages_do_not_share_reasons_between_users_with_different_righ
         return 200, caller.sees_payloads
 
     live = LivePages(Site(name="plant", call=call, now=float, zone=lambda: UTC))
-    status = next(item for item in ENDPOINTS if item.path == "/status")
+    status = next(item for item in list_endpoints() if item.path == "/status")
     for right in (True, False):
         assert await live._call_once(Principal(role="viewer", sees_payloads=right), status, {}) == (200, right)
 
@@ -255,7 +255,7 @@ async def test_no_endpoint_and_no_page_gives_the_text_of_an_hl7_answer_without_t
             await own.harness.settled()
         own.harness.bus.services.health("target.erp", "degraded", f"late refusal: {error_of(answers[0])}")
         ids = await list_ids(own)
-        for item in (*ENDPOINTS, *PAGES):
+        for item in (*list_endpoints(), *PAGES):
             for path in fill(item.path, ids) if item.method == "GET" and not item.path.endswith("/plan") else ():
                 text = await (await own.client.get(path, headers=bearer("adam"))).text()
                 assert MARK not in text, (path, text[max(0, text.find(MARK) - 150) :][:200])

@@ -5,7 +5,7 @@ from support.table_bus import CONFIG, open_table_bus
 from support.users import bearer
 
 from esb.admin.access.rights import Principal, authorize
-from esb.admin.endpoints import ENDPOINTS
+from esb.admin.endpoints import list_endpoints
 from esb.cli.output import CommandError
 
 SIGNED = CONFIG.replace(
@@ -99,6 +99,6 @@ async def test_an_admin_cannot_offer_a_change_as_a_worker_does(tmp_path):
 
 
 def test_the_admin_key_cannot_claim_to_be_a_user_who_has_signed_in():
-    (approve,) = [item for item in ENDPOINTS if item.path == "/tables/approve"]
+    (approve,) = [item for item in list_endpoints() if item.path == "/tables/approve"]
     key = Principal(role="admin", sees_payloads=True, is_remote=True)
     assert not authorize(key, approve, {"user": "abe"}).get("user")

@@ -1,0 +1,65 @@
+"""The places at which features change the way of a message. Each is read once, when the bus, a source or a lane is
+built, so an empty slot costs a message nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from msgspec import Struct, field
+
+from esb.clock import Clock
+from esb.config.model import Config
+from esb.engine.metrics import Counters
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.spans import Tracer
+from esb.engine.running_config import RunningConfig
+from esb.engine.store.store import Store
+from esb.engine.tasks import Tasks
+
+T = TypeVar("T")
+
+
+class Parts:
+    """The objects that features and the admin API keep at a bus, by their class."""
+
+    def __init__(self) -> None:
+        self._parts: dict[type, object] = {}
+
+    def add(self, part: T) -> T:
+        self._parts[type(part)] = part
+        return part
+
+    def find(self, kind: type[T]) -> T | None:
+        part = self._parts.get(kind)
+        return part if isinstance(part, kind) else None
+
+    def __getitem__(self, kind: type[T]) -> T:
+        part = self.find(kind)
+        if part is None:
+            raise KeyError(kind.__name__)
+        return part
+
+
+class Slots(Struct, kw_only=True):
+    """Filled by the hook `esb_slots`. The defaults are a bus without features."""
+
+    counters: Counters
+    """Counts messages and attempts. A feature wraps the counters that it finds here."""
+    adapt_config: Callable[[Config], Config]
+    """Changes each configuration that is loaded later in the way in which the first one was changed."""
+    tracer: Tracer | None = None
+
+
+class Setup(Struct, frozen=True):
+    """The open store and the other foundations of a bus that is not built yet."""
+
+    running: RunningConfig
+    store: Store
+    clock: Clock
+    tasks: Tasks
+    planners: PlanRegistry
+    slots: Slots
+    is_test: bool = False
+    """A test drives the bus: it sends no alerts, probes or spans, and changes no configuration by itself."""
+    parts: Parts = field(default_factory=Parts)

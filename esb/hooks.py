@@ -1,0 +1,73 @@
+"""The hooks by which the features and the admin API join a bus. They are private: plugins have their own.
+
+A feature implements them in its `__init__.py`. No hook is called for each message; `engine/slots.py` serves that.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from functools import cache
+from importlib import import_module
+from typing import TYPE_CHECKING, ParamSpec, TypeVar
+
+import pluggy
+
+if TYPE_CHECKING:
+    from esb.admin.endpoints.endpoint import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.engine.bus import Bus
+    from esb.engine.slots import Setup
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+hook = pluggy.HookimplMarker("esb_features")
+_spec = pluggy.HookspecMarker("esb_features")
+
+
+@_spec
+def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
+    """Fills `setup.slots` before the bus is built. The block ends after the bus has stopped."""
+
+
+@_spec
+def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
+    """Adds parts, jobs and tasks to a bus that has not started yet. The block ends after the drain."""
+
+
+@_spec
+def esb_endpoints() -> Sequence[Endpoint] | None:
+    """Returns endpoints for the admin API."""
+
+
+@_spec
+def esb_status() -> StatusPart | None:
+    """Returns the fields and problems that the status gets, of a running or a stopped bus."""
+
+
+def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs) -> list[R]:
+    """Returns all results but None: that of the admin API, then in the order of `FEATURES`. Name each argument."""
+    results: list[R] = getattr(_load_hooks().hook, spec.__name__)(*args, **kwargs)
+    return results
+
+
+@cache
+def list_features() -> Sequence[str]:
+    """The names of the features; none without their folder. A feature that cannot be imported is an error."""
+    try:
+        names: Sequence[str] = import_module("esb.features").FEATURES
+    except ModuleNotFoundError:
+        return ()
+    return names
+
+
+@cache
+def _load_hooks() -> pluggy.PluginManager:
+    manager = pluggy.PluginManager("esb_features")
+    manager.add_hookspecs(sys.modules[__name__])
+    for name in reversed(["admin", *(f"features.{name}" for name in list_features())]):  # pluggy calls the last first
+        manager.register(import_module(f"esb.{name}"))
+    manager.check_pending()
+    return manager
