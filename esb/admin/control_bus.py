@@ -15,7 +15,7 @@ from esb.admin.request_types import Unmasking
 from esb.admin.store import dead_letters, message_queries
 from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.route_figures import AcceptedCounter
-from esb.admin.store_access import StoreAccess
+from esb.admin.store_access import StoreAccess, writable_access
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import Router
@@ -107,3 +107,8 @@ class ControlBus:
         if self.bus is None:
             raise BusNotRunning("the bus is not running")
         return self.bus
+
+
+def create_control_bus(bus: Bus) -> ControlBus:
+    """The control bus of a running bus."""
+    return ControlBus(bus.config, writable_access(bus.store), bus)

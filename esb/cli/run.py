@@ -17,10 +17,11 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from esb.admin.api.http_api import create_control_bus, serve_api
+from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import begin, promote_automatically, reload, set_files_notice
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.changes.outdated_warning import watch_outdated
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history

@@ -18,7 +18,6 @@ from functools import partial
 from esb.admin.access.refusal_journal import open_refusal_journal
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.monitoring.disk_sampler import DiskSampler
-from esb.admin.monitoring.format_notes import FormatNotes
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.store import config_history
@@ -34,6 +33,7 @@ from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.engine.delivery.outbox_relay import OutboxRelay
+from esb.engine.format_notes import FormatNotes
 from esb.engine.free_memory import release_free_memory
 from esb.engine.inbound import Inbound
 from esb.engine.ingress.ingress_context import IngressContext
@@ -45,7 +45,6 @@ from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlanRegistry
-from esb.engine.routing.probe_mark import ProbeResult
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.engine.routing.spans import Tracer
 from esb.engine.running_config import RunningConfig
@@ -73,6 +72,7 @@ from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
 from esb.plugin.watchdog import Stall, Watchdog
+from esb.testing.scheduled_probes import ProbeResult
 
 log = logging.getLogger("esb.runtime")
 

@@ -6,11 +6,12 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from msgspec import Struct
+
 from esb.clock import sleep_or_event
 from esb.config.model import ProbeSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import Health
-from esb.engine.routing.probe_mark import ProbeResult
 from esb.errors import EsbError, describe
 
 log = logging.getLogger("esb.probes")
@@ -82,3 +83,10 @@ def _remove_results(bus: Bus, current: set[str]) -> None:
     for name in set(bus.probes) - current:
         del bus.probes[name]
         bus.services.healths.pop(f"probe.{name}", None)
+
+
+class ProbeResult(Struct, frozen=True):
+    """The result of a probe's last run: the time, and the expectations that were not met."""
+
+    at: float
+    failures: tuple[str, ...]

@@ -11,8 +11,7 @@ from support.http_peer import Silence, answer, peer
 from support.waiting import until
 
 from esb import Incoming
-from esb.admin.api.http_api import create_control_bus
-from esb.admin.control_bus import ControlBus
+from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.admin.operation.targets import probe_target
 from esb.admin.store_access import writable_access
 from esb.cli.doctor import merge_findings

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 from support.subject_bus import call
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import NotFound
 from esb.admin.store import config_history, dead_letters

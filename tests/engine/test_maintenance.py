@@ -13,7 +13,7 @@ from msgspec import Struct
 from support.waiting import record_calls, until, until_called
 
 from esb import Component, Decoded, hook
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus

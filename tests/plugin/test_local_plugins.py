@@ -15,7 +15,7 @@ from support.ports import free_port
 from support.servers.socat import is_listening
 from support.waiting import block_until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb

@@ -6,8 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from esb.admin.api.http_api import create_control_bus
-from esb.admin.control_bus import ControlBus
+from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.admin.monitoring.health import list_problems
 from esb.testing.harness import Harness
 

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 from support.encryption import encrypting
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.cli import esb
 from esb.config.loader import load

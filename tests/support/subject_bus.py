@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from esb import Delivery, Rejected, Reply, Unavailable
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
 from esb.config.loader import load
 from esb.features.erasure.erasures import FINISH_INTERVAL_S

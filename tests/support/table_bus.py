@@ -11,8 +11,9 @@ from typing import Any
 from aiohttp.test_utils import TestClient, TestServer
 from support.users import USERS, bearer, user_section
 
-from esb.admin.api.http_api import AdminApi, create_control_bus
+from esb.admin.api.http_api import AdminApi
 from esb.admin.changes.applying import begin
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli.run import _select_config
 from esb.config.locations import save_last_good

@@ -22,10 +22,9 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.model import Retention
-from esb.engine.routing.probe_mark import ProbeResult
 from esb.plugin.option_types import Duration
 from esb.testing.harness import Harness, open_harness
-from esb.testing.scheduled_probes import run_probes
+from esb.testing.scheduled_probes import ProbeResult, run_probes
 
 CONFIG = """
 esb = 1

@@ -50,7 +50,7 @@ from esb.admin.api.addresses import (
     short_socket_path,
 )
 from esb.admin.api.problem_responses import error_response, problem
-from esb.admin.control_bus import ControlBus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
 from esb.admin.monitoring.journal import parse_record
@@ -59,7 +59,6 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.admin.store.dead_letters import OperatorAction
-from esb.admin.store_access import writable_access
 from esb.clock import SystemClock
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.sections.expressions import bus_time_zone
@@ -230,11 +229,6 @@ class AdminApi:
 async def _add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
     response.headers.update(_SECURITY_HEADERS)
     response.headers.setdefault("Cache-Control", "no-store")
-
-
-def create_control_bus(bus: Bus) -> ControlBus:
-    """The control bus of a running bus."""
-    return ControlBus(bus.config, writable_access(bus.store), bus)
 
 
 async def parse_request(endpoint: Endpoint, request: web.Request) -> Mapping[str, Any]:

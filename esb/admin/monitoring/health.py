@@ -7,11 +7,11 @@ from typing import Final, Literal, TypedDict
 
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.format_notes import format_reason, format_title
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
+from esb.engine.format_notes import format_reason, format_title
 from esb.features.cluster.cluster_status import dead_node_problems
 from esb.features.counters.acknowledgements import acknowledgement_problems
 from esb.features.counters.endpoints import counter_problems

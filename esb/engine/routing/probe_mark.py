@@ -39,13 +39,6 @@ class ProbeMark(Struct, frozen=True):
         return {PROBE_HEADER: self.name, TARGETS_HEADER: targets, _TIMEOUT_HEADER: str(self.within)}
 
 
-class ProbeResult(Struct, frozen=True):
-    """The result of a probe's last run: the time, and the expectations that were not met."""
-
-    at: float
-    failures: tuple[str, ...]
-
-
 def is_marked(headers: Mapping[str, str]) -> bool:
     """Whether these headers belong to a test message."""
     return PROBE_HEADER in headers

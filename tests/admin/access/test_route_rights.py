@@ -18,9 +18,9 @@ from support.users import SECTIONS, bearer, limited_user, sign_in
 
 from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.api.merge_responses import MemberResponse, merge_responses, merge_values
 from esb.admin.api.problem_responses import error_response
+from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints, scopes
 from esb.admin.request_parsing import WITHHELD, Forbidden, NotFound
 from esb.admin.store.config_history import requested_plan

@@ -10,7 +10,7 @@ import pytest
 from support.encryption import encrypting
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.held.dead_letter_commands import edit_held, release_held
 from esb.features.replay.endpoints import preview_replay, show_replay, start_replay

@@ -13,8 +13,8 @@ from support.order_bus import command, count_rows, open_bus, prune_after, rewrit
 from support.waiting import until
 
 from esb import Incoming
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.api.merge_responses import merge_values
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages import body_search, search
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.request_parsing import BadRequest, Forbidden, UnknownName

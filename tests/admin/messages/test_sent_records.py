@@ -24,7 +24,7 @@ from support.order_bus import (
 )
 
 from esb import Reply
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from support.order_bus import MAPPED, ORDER, SENT, command, count_rows, open_bus, send
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_trace import explain_message
 from esb.admin.messages.message_view import show_message
 from esb.admin.messages.playground import explain_pasted

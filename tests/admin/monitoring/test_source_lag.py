@@ -16,8 +16,9 @@ from support.http_peer import peer
 from support.log_source import change_log
 from support.waiting import until
 
-from esb.admin.api.http_api import AdminApi, create_control_bus
+from esb.admin.api.http_api import AdminApi
 from esb.admin.api.merge_responses import merge_values
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring import lag_meter as source_lag
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status

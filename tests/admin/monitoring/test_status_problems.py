@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 from support.command_bus import CommandBus
 
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.api.merge_responses import MemberResponse, merge_responses
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status

@@ -12,7 +12,7 @@ import pytest
 from msgspec import Struct
 
 from esb import Component, Message, Rejected, StepEffect, hook
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries

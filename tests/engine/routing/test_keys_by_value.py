@@ -12,7 +12,7 @@ from msgspec import Struct
 from support.subject_bus import call, finish
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
 from esb.engine.routing.compiled_route import fill_template
 from esb.expressions import Environment

@@ -11,7 +11,7 @@ import pytest
 from support.kills_after_commits import deaths, taken
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status

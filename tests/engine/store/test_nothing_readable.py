@@ -15,7 +15,7 @@ from support.marked_files import flows_bus, marks_in_files, plant_flows, whole_m
 from support.ports import free_port
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.admin.store.backup import restore
 from esb.admin.store.dead_letter_queries import Selection

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from support.page_client import read_page
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load

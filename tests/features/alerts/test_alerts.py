@@ -16,7 +16,7 @@ from support.certificates import Authority
 from support.http_peer import Peer, answer, peer
 from support.servers.gnupg import gnupg
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import discard_held
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.changes import applying as history
 from esb.admin.changes import config_versions as tables
 from esb.admin.changes.applying import NoCanary, promote, promote_automatically
 from esb.admin.changes.approvals import NotApproved
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.admin.store.dead_letters import OperatorAction

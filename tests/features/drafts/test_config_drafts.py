@@ -18,9 +18,9 @@ from support.draft_config import CONFIG
 from support.page_bus import open_page_bus
 from support.users import bearer, key_of
 
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.changes import plan_process
 from esb.admin.changes.plan_main import make_plan
+from esb.admin.control_bus import create_control_bus
 from esb.config.stored_tables import StoredTable, stored_path, version_of
 from esb.errors import Busy
 from esb.features.drafts import applying

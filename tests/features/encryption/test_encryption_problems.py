@@ -11,7 +11,7 @@ from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
 from support.order_bus import command, open_bus
 from support.waiting import record_calls, until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.health import list_problems, read_readiness
 from esb.engine.store.reader import Readers
 from esb.features.encryption.status import encryption_problems

@@ -12,7 +12,8 @@ from playwright.async_api import async_playwright
 from prometheus_client.parser import text_string_to_metric_families
 
 from esb import Acknowledgement, Awaited
-from esb.admin.api.http_api import AdminApi, create_control_bus
+from esb.admin.api.http_api import AdminApi
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load

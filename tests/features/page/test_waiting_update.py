@@ -11,10 +11,10 @@ from support.users import USERS
 from support.waiting import until
 from support.wrong_plant import CONFIG, MENDED, open_plant
 
-from esb.admin.api.http_api import create_control_bus
 from esb.admin.changes import waiting_update
 from esb.admin.changes.outdated_warning import CHECK_S, watch_outdated
 from esb.admin.changes.waiting_report import describe_report
+from esb.admin.control_bus import create_control_bus
 from esb.admin.store import config_history
 from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load

@@ -11,7 +11,7 @@ from support.nodes import controlled, group
 from support.store_builders import accept, opened
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.features.tables.upkeep import check_tables
 from esb.features.workers.workers_api import WorkersClient
 from esb.testing.harness import write_config

@@ -27,7 +27,7 @@ from support.ports import free_port
 from support.soap_server import FILES, ORDER, PLACED, envelope
 from support.waiting import until
 
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status

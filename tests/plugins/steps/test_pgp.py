@@ -23,7 +23,7 @@ from support.servers.gnupg import PASSPHRASE, GnuPG, gnupg
 from support.waiting import block_until, until
 
 from esb import MessageError, Rejected
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import list_held
 from esb.admin.messages.message_view import show_message
 from esb.features.alerts.figures import read_certificates

@@ -15,7 +15,7 @@ from esb_plugins.steps.protect import values
 from support.dry_runs import run_command
 
 from esb import MessageError, NotReady, Reply
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes

@@ -20,7 +20,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Rejected, Reply
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.features.cluster.rabbitmq import encrypted_frames
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel

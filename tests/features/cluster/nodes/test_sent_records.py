@@ -12,7 +12,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Reply
-from esb.admin.api.http_api import create_control_bus
+from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 
 CONFIG = BEGIN + '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = {{ memory = "nodes" }}\nto = ["erp"]\n'
