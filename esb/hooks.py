@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from esb.admin.endpoints.endpoint import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
+    from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
 
 P = ParamSpec("P")
@@ -35,6 +36,11 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
 @_spec
 def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
     """Adds parts, jobs and tasks to a bus that has not started yet. The block ends after the drain."""
+
+
+@_spec
+def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+    """Returns the steps that prepare or refuse another configuration, and those that install it."""
 
 
 @_spec

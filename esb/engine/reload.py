@@ -29,10 +29,37 @@ from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.key_routing import add_owner_targets
+from esb.hooks import call_hook, esb_change
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
 
 log = logging.getLogger("esb.config")
+
+
+class Change(Struct, frozen=True):
+    """A configuration that is compiled, and may replace the running one."""
+
+    config: Config
+    registry: Registry
+    services: BusServices
+    planners: RoutePlanners
+    is_from_files: bool
+    """False for an earlier version, a promoted one, and one that differs only in the rows of its tables."""
+
+
+async def _prepare_nothing() -> None:
+    return None
+
+
+class ChangeSteps(Struct, frozen=True, kw_only=True):
+    """The result of the hook `esb_change`. The steps around the swap must neither wait nor fail."""
+
+    prepare: Callable[[], Awaitable[None]] = _prepare_nothing
+    """Raises ConfigError to refuse the change. No swap follows in a dry run, or when another step refuses."""
+    before_swap: Callable[[], None] = lambda: None
+    """The bus still has the old configuration and its planners."""
+    after_swap: Callable[[], None] = lambda: None
+    """The bus has the new configuration and its planners, and no message has seen them."""
 
 
 class NewConfig(Struct, frozen=True):
@@ -44,6 +71,7 @@ class NewConfig(Struct, frozen=True):
     planners: RoutePlanners
     lanes: Mapping[str, Lane]
     trial: CanaryTrial | None
+    steps: Sequence[ChangeSteps]
 
 
 class Leftovers(Struct, frozen=True):
@@ -102,12 +130,15 @@ async def build_config(
         problems += await asyncio.to_thread(check_component_files, config, services.context)
         problems += await asyncio.to_thread(find_unlisted_hosts, config, registry, services.context)
         trial = await canary.prepare(bus, config, registry, services, planners) if with_canary else None
+        steps = call_hook(esb_change, bus=bus, change=Change(config, registry, services, planners, with_canary))
+        for step in steps:
+            await step.prepare()
     except ConfigError as error:
         raise ConfigError([*problems, *error.problems]) from error
     if problems:
         raise ConfigError(problems)
     lanes = {spec.name: bus.outbound.make_lane(spec, config, services) for spec in targets_to_open(bus.config, config)}
-    return NewConfig(config, registry, services, planners, lanes, trial)
+    return NewConfig(config, registry, services, planners, lanes, trial, steps)
 
 
 def _check_accepting(bus: Bus) -> None:
@@ -119,6 +150,8 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     """Replaces the parts of the bus. It does not wait, so that no message sees a mixture."""
     before, config = bus.config, ready.config
     bus.row_uses.collect()
+    for step in ready.steps:
+        step.before_swap()
     running = bus.running
     running.config, running.registry, running.services = config, ready.registry, ready.services
     bus.format_notes.apply_config(before)
@@ -126,6 +159,8 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.registry, ready.planners)
     canary.install(bus, ready.trial)
+    for step in ready.steps:
+        step.after_swap()
     bus.outbound.wake(())
     for shared, new in ((bus.replies, replies_of(config)), (bus.policies, policies_of(config))):
         shared.clear()
