@@ -1,12 +1,12 @@
 """The command line `esb`. Each module has one command or a group of related ones and is imported on first use, so that
-`esb --version` starts quickly. Begin with `COMMANDS` here; `client.py` sends the requests to the bus."""
+`esb --version` starts quickly. Begin with `GROUPS` here; `client.py` sends the requests to the bus."""
 
 from __future__ import annotations
 
 import gc
 import importlib
 import sys
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
@@ -14,89 +14,98 @@ from esb.errors import StoreKeyMissing
 
 
 class CommandEntry(NamedTuple):
-    """A command as `MODULE:FUNCTION` in `esb`, and its line in `esb --help`."""
-
     function: str
+    """A module of `esb.cli`, or one that begins with `features.`; then `:FUNCTION`, unless named as the command."""
     about: str
+    """The line in `esb --help`."""
 
 
-COMMANDS = {
-    "run": CommandEntry("cli.run:run", "Run the bus"),
-    "check": CommandEntry("cli.check:check", "Check the configuration and list all errors"),
-    "fmt": CommandEntry("cli.fmt:fmt", "Format the configuration"),
-    "render": CommandEntry("cli.render:render", "Print the complete configuration with the origin of each value"),
-    "graph": CommandEntry("cli.render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
-    "catalog": CommandEntry("features.catalog.commands:catalog", "Write a static site of all routes"),
-    "init": CommandEntry("cli.init:init", "Create a small working project"),
-    "new": CommandEntry("cli.new:new", "Add a route from a template"),
-    "apply": CommandEntry("cli.apply_rollback:apply", "Show what the changed files would do, ask, and apply them"),
-    "approve": CommandEntry("cli.apply_rollback:approve", "Sign a plan with your key"),
-    "history": CommandEntry(
-        "cli.apply_rollback:history", "List the configurations that have run, and who applied them"
-    ),
-    "rollback": CommandEntry("cli.apply_rollback:rollback", "Go back to the previous configuration"),
-    "tables": CommandEntry("features.tables.commands:tables", "Show and change routing tables, lookups and holidays"),
-    "canary": CommandEntry("features.canary.commands:canary", "Test another configuration on a share of the messages"),
-    "compare": CommandEntry("features.shadow.commands:compare", "Compare the responses of an old and a new target"),
-    "send": CommandEntry("cli.send:send", "Send a file to a route"),
-    "test": CommandEntry("cli.test:test", "Run the tests of the configuration"),
-    "record": CommandEntry("cli.record:record", "Save the traffic of a route or target, without personal data"),
-    "mock": CommandEntry("cli.mock:mock", "Simulate a target, or play recorded traffic"),
-    "explain": CommandEntry("cli.explain:explain", "Explain the route of a message step by step"),
-    "plan": CommandEntry("cli.plan:plan", "Show what a changed configuration would do"),
-    "eval": CommandEntry("cli.eval_convert:evaluate", "Evaluate an expression on a file"),
-    "convert": CommandEntry("cli.eval_convert:convert", "Convert a file to another format"),
-    "status": CommandEntry("cli.status:status", "Show routes, targets, waiting deliveries and problems"),
-    "top": CommandEntry("cli.top:top", "Show the overview with rates, updated until Ctrl-C"),
-    "report": CommandEntry("features.report.commands:report", "Report on a period: volume, failures, causes, delays"),
-    "account": CommandEntry("cli.status:account", "Check that every accepted message has an outcome or waits"),
-    "alerts": CommandEntry(
-        "features.alerts.commands:alerts", "List the incidents of the alerts, or send a test notification"
-    ),
-    "quality": CommandEntry("features.quality.commands:quality", "Show the data quality of each route"),
-    "messages": CommandEntry("cli.messages:messages", "List the newest messages, or show one"),
-    "tail": CommandEntry("cli.messages:tail", "Show new messages as they arrive"),
-    "trace": CommandEntry("cli.messages:trace", "Show the way of one message over all nodes"),
-    "waiting": CommandEntry("cli.waiting:waiting", "List waiting deliveries and the reasons"),
-    "actions": CommandEntry("cli.actions:actions", "List the journal of actions: who did what, and why"),
-    "audit": CommandEntry("cli.audit:audit", "List, verify and export the journal as a hash chain"),
-    "sources": CommandEntry("cli.sources:sources", "Show the position and lag of sources, or reset a position"),
-    "topics": CommandEntry("cli.topics:topics", "List topics and their subscriptions"),
-    "counters": CommandEntry(
-        "features.counters.commands:counters", "Show or set the counters of control numbers and other numbers"
-    ),
-    "acks": CommandEntry(
-        "features.counters.ack_commands:acks", "List interchanges that are refused or not acknowledged, or close them"
-    ),
-    "dead": CommandEntry("cli.dead_letters:dead", "Dead letters: deliveries that failed permanently"),
-    "parked": CommandEntry("cli.dead_letters:parked", "Parked deliveries and messages: they wait for a decision"),
-    "quarantine": CommandEntry("cli.dead_letters:quarantine", "Messages with invalid data"),
-    "replays": CommandEntry("features.replay.commands:replays", "Show the progress of replays, or stop one"),
-    "now": CommandEntry("cli.operate:now", "Retry all waiting deliveries of a target now"),
-    "reclaim": CommandEntry("cli.operate:reclaim", "Send deliveries again that the broker has lost"),
-    "pause": CommandEntry("cli.operate:pause", "Pause a target or a route"),
-    "resume": CommandEntry("cli.operate:resume", "Resume a target or a route"),
-    "drain": CommandEntry("cli.operate:drain", "Close the sources and finish deliveries in progress"),
-    "nodes": CommandEntry("features.cluster.commands:nodes", "List the nodes of the group, or remove one"),
-    "probe": CommandEntry("cli.operate:probe", "Test the connection to a target without sending"),
-    "backup": CommandEntry("cli.backup_restore:backup", "Back up the store while the bus runs"),
-    "restore": CommandEntry("cli.backup_restore:restore", "Restore a backup"),
-    "subject": CommandEntry(
-        "features.erasure.commands:subject", "Find, export or erase the data of one person, or put it on hold"
-    ),
-    "plugin": CommandEntry("cli.plugin:plugin", "List, create and check plugins"),
-    "library": CommandEntry("cli.library:library", "Copy shared templates, maps and plugins"),
-    "schemas": CommandEntry("cli.schemas:schemas", "Download the schemas of a schema registry"),
-    "lookups": CommandEntry("features.sql_lookups.commands:lookups", "Read lookups from databases"),
-    "contracts": CommandEntry("cli.contracts:contracts", "Compare versions of a contract"),
-    "key": CommandEntry("cli.secrets:key", "Create API keys"),
-    "user": CommandEntry("cli.users:user", "Make keys and password hashes for users"),
-    "secrets": CommandEntry("cli.secrets:secrets", "List secrets without their values"),
-    "docs": CommandEntry("cli.docs:docs", "Show a page of the manual, or explain an error code"),
-    "help": CommandEntry("cli.help:show_help", "List all commands, or show the options of one"),
-    "page": CommandEntry("features.page.commands:page", "Print a link that opens the web page"),
-    "doctor": CommandEntry("cli.doctor:doctor", "Check the machine, the configuration and the store"),
+GROUPS: Final = {
+    "Without a bus": {
+        "init": ("init", "Create a small working project"),
+        "new": ("new", "Add a route from a template"),
+        "check": ("check", "Check the configuration and list all errors"),
+        "fmt": ("fmt", "Format the configuration"),
+        "render": ("render", "Print the complete configuration with the origin of each value"),
+        "graph": ("render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
+        "test": ("test", "Run the tests of the configuration"),
+        "mock": ("mock", "Simulate a target, or play recorded traffic"),
+        "explain": ("explain", "Explain the route of a message step by step"),
+        "eval": ("eval_convert:evaluate", "Evaluate an expression on a file"),
+        "convert": ("eval_convert", "Convert a file to another format"),
+        "catalog": ("features.catalog.commands", "Write a static site of all routes"),
+        "docs": ("docs", "Show a page of the manual, or explain an error code"),
+        "help": ("help:show_help", "List all commands, or show the options of one"),
+        "record": ("record", "Save the traffic of a route or target, without personal data"),
+        "plugin": ("plugin", "List, create and check plugins"),
+        "library": ("library", "Copy shared templates, maps and plugins"),
+        "contracts": ("contracts", "Compare versions of a contract"),
+        "schemas": ("schemas", "Download the schemas of a schema registry"),
+        "lookups": ("features.sql_lookups.commands", "Read lookups from databases"),
+        "key": ("secrets", "Create API keys"),
+        "user": ("users", "Make keys and password hashes for users"),
+        "secrets": ("secrets", "List secrets without their values"),
+        "doctor": ("doctor", "Check the machine, the configuration and the store"),
+    },
+    "Monitoring": {
+        "status": ("status", "Show routes, targets, waiting deliveries and problems"),
+        "alerts": ("features.alerts.commands", "List the incidents of the alerts, or send a test notification"),
+        "top": ("top", "Show the overview with rates, updated until Ctrl-C"),
+        "report": ("features.report.commands", "Report on a period: volume, failures, causes, delays"),
+        "account": ("status", "Check that every accepted message has an outcome or waits"),
+        "quality": ("features.quality.commands", "Show the data quality of each route"),
+        "messages": ("messages", "List the newest messages, or show one"),
+        "trace": ("messages", "Show the way of one message over all nodes"),
+        "tail": ("messages", "Show new messages as they arrive"),
+        "waiting": ("waiting", "List waiting deliveries and the reasons"),
+        "sources": ("sources", "Show the position and lag of sources, or reset a position"),
+        "topics": ("topics", "List topics and their subscriptions"),
+        "counters": ("features.counters.commands", "Show or set the counters of control numbers and other numbers"),
+        "acks": (
+            "features.counters.ack_commands",
+            "List interchanges that are refused or not acknowledged, or close them",
+        ),
+        "compare": ("features.shadow.commands", "Compare the responses of an old and a new target"),
+        "nodes": ("features.cluster.commands", "List the nodes of the group, or remove one"),
+    },
+    "The running configuration": {
+        "plan": ("plan", "Show what a changed configuration would do"),
+        "approve": ("apply_rollback", "Sign a plan with your key"),
+        "apply": ("apply_rollback", "Show what the changed files would do, ask, and apply them"),
+        "canary": ("features.canary.commands", "Test another configuration on a share of the messages"),
+        "history": ("apply_rollback", "List the configurations that have run, and who applied them"),
+        "rollback": ("apply_rollback", "Go back to the previous configuration"),
+        "tables": ("features.tables.commands", "Show and change routing tables, lookups and holidays"),
+    },
+    "Control": {
+        "run": ("run", "Run the bus"),
+        "page": ("features.page.commands", "Print a link that opens the web page"),
+        "send": ("send", "Send a file to a route"),
+        "now": ("operate", "Retry all waiting deliveries of a target now"),
+        "reclaim": ("operate", "Send deliveries again that the broker has lost"),
+        "pause": ("operate", "Pause a target or a route"),
+        "resume": ("operate", "Resume a target or a route"),
+        "drain": ("operate", "Close the sources and finish deliveries in progress"),
+        "actions": ("actions", "List the journal of actions: who did what, and why"),
+        "audit": ("audit", "List, verify and export the journal as a hash chain"),
+        "probe": ("operate", "Test the connection to a target without sending"),
+    },
+    "Backup": {
+        "backup": ("backup_restore", "Back up the store while the bus runs"),
+        "restore": ("backup_restore", "Restore a backup"),
+    },
+    "Personal data": {
+        "subject": ("features.erasure.commands", "Find, export or erase the data of one person, or put it on hold"),
+    },
+    "Dead letters, parked and quarantined messages": {
+        "dead": ("dead_letters", "Dead letters: deliveries that failed permanently"),
+        "parked": ("dead_letters", "Parked deliveries and messages: they wait for a decision"),
+        "quarantine": ("dead_letters", "Messages with invalid data"),
+        "replays": ("features.replay.commands", "Show the progress of replays, or stop one"),
+    },
 }
+"""The commands by the title of their group in `esb help all`. Each has the fields of `CommandEntry`."""
+COMMANDS: Final = {name: CommandEntry(*entry) for group in GROUPS.values() for name, entry in group.items()}
 
 
 class LazyGroup(click.Group):
@@ -110,7 +119,8 @@ class LazyGroup(click.Group):
         if found is None:
             return None
         module, _, attribute = found.function.partition(":")
-        command: click.Command = getattr(importlib.import_module(f"esb.{module}"), attribute)
+        package = "esb" if module.startswith("features.") else "esb.cli"
+        command: click.Command = getattr(importlib.import_module(f"{package}.{module}"), attribute or name)
         return command
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:

@@ -1,4 +1,4 @@
-"""The groups of commands in `esb help all` and `docs/reference/commands.md`, and hints for habits of other tools."""
+"""The everyday commands, and hints for habits of other tools."""
 
 from __future__ import annotations
 
@@ -10,60 +10,6 @@ EVERYDAY: Final = (
     "init", "check", "test", "run", "page", "send", "status", "messages", "trace", "dead", "tables", "apply",
 )  # fmt: skip
 """The commands in `esb --help`, in the order in which a new user needs them."""
-GROUPS: Final = {
-    "Without a bus": (
-        "They need no running bus.",
-        (
-            *("init", "new", "check", "fmt", "render", "graph", "test", "mock", "explain", "eval", "convert"),
-            *("catalog", "docs", "help"),
-            *("record", "plugin", "library", "contracts", "schemas", "lookups", "key", "user", "secrets", "doctor"),
-        ),
-    ),
-    "Monitoring": (
-        "They send a request to the admin address of the running bus, or read the store of a stopped one.",
-        (
-            "status",
-            "alerts",
-            "top",
-            "report",
-            "account",
-            "quality",
-            "messages",
-            "trace",
-            "tail",
-            "waiting",
-            "sources",
-            "topics",
-            "counters",
-            "acks",
-            "compare",
-            "nodes",
-        ),
-    ),
-    "The running configuration": (
-        "`esb plan` shows what a change does, `esb apply` makes the change while the bus runs.",
-        ("plan", "approve", "apply", "canary", "history", "rollback", "tables"),
-    ),
-    "Control": (
-        "Each action is written to the journal of actions, with its reason and the person. `actions`, `now`, "
-        "`release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
-        ("run", "page", "send", "now", "reclaim", "pause", "resume", "drain", "actions", "audit", "probe"),
-    ),
-    "Backup": (
-        "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
-        ("backup", "restore"),
-    ),
-    "Personal data": (
-        "A subject is a person, named by a business key. The commands also work on a stopped bus.",
-        ("subject",),
-    ),
-    "Dead letters, parked and quarantined messages": (
-        "Lists also work on a stopped bus. `parked` and `quarantine` have the same subcommands as `dead`; "
-        "`quarantine` also has `waive`.",
-        ("dead", "parked", "quarantine", "replays"),
-    ),
-}
-"""The description and the commands of each group, by title."""
 COMMAND_HINTS: Final = {
     **dict.fromkeys(("ui", "web", "gui", "open", "dashboard", "console", "login"), "esb page"),
     **dict.fromkeys(("search", "find", "grep"), "esb trace KEY for one message, esb messages search for many"),

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import click
 
-from esb.cli import COMMANDS
-from esb.cli.command_groups import GROUPS
+from esb.cli import COMMANDS, GROUPS
 from esb.cli.options import json_option
 from esb.cli.output import print_response
 from esb.cli.terminal import print_text
@@ -24,7 +23,7 @@ def show_help(context: click.Context, words: tuple[str, ...], as_json: bool) -> 
 
 def _list_all(context: click.Context) -> str:
     formatter, width = context.make_formatter(), max(map(len, COMMANDS))
-    for title, (_, names) in GROUPS.items():
+    for title, names in GROUPS.items():
         with formatter.section(title):
             formatter.write_dl([(name.ljust(width), COMMANDS[name].about) for name in names])
     return formatter.getvalue().rstrip()

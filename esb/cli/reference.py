@@ -11,9 +11,20 @@ from typing import Final
 
 import click
 
-from esb.cli import COMMANDS, esb
-from esb.cli.command_groups import GROUPS
+from esb.cli import COMMANDS, GROUPS, esb
 
+_GROUP_TEXTS: Final = {
+    "Without a bus": "They need no running bus.",
+    "Monitoring": "They send a request to the admin address of the running bus, or read the store of a stopped one.",
+    "The running configuration": "`esb plan` shows what a change does, `esb apply` makes the change while the bus "
+    "runs.",
+    "Control": "Each action is written to the journal of actions, with its reason and the person. `actions`, `now`,"
+    " `release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
+    "Backup": "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
+    "Personal data": "A subject is a person, named by a business key. The commands also work on a stopped bus.",
+    "Dead letters, parked and quarantined messages": "Lists also work on a stopped bus. `parked` and `quarantine` "
+    "have the same subcommands as `dead`; `quarantine` also has `waive`.",
+}
 _SHARED_VERBS: Final = ("parked", "quarantine")
 """Groups whose verbs are documented once, under `dead`."""
 _UNIQUE_VERB: Final = "quarantine waive"
@@ -29,7 +40,7 @@ def example_commands(command: click.Command) -> list[str]:
 def list_commands() -> Iterator[tuple[str, click.Command]]:
     """Every command by its full name, each group before its own commands."""
     context = click.Context(esb)
-    for _, names in GROUPS.values():
+    for names in GROUPS.values():
         for name in names:
             command = esb.get_command(context, name)
             assert command is not None, name
@@ -42,9 +53,9 @@ def render_page() -> str:
     """The whole page `docs/reference/commands.md`."""
     commands = dict(list_commands())
     parts = [(files("esb.cli") / "reference.md").read_text("utf-8")]
-    for title, (text, names) in GROUPS.items():
+    for title, names in GROUPS.items():
         rows = "\n".join(f"| `esb {name}` | {COMMANDS[name].about} |" for name in names)
-        parts.append(f"## {title}\n\n{text}\n\n| command | does |\n| --- | --- |\n{rows}\n")
+        parts.append(f"## {title}\n\n{_GROUP_TEXTS[title]}\n\n| command | does |\n| --- | --- |\n{rows}\n")
         for name, command in commands.items():
             if name.split()[0] in names and (name.split()[0] not in _SHARED_VERBS or name == _UNIQUE_VERB):
                 parts.append(_render_section(name, command))

@@ -13,8 +13,7 @@ from support.config_schema import fits
 from support.paths import ROOT
 from support.workbooks import workbook
 
-from esb.cli import COMMANDS, esb, reference
-from esb.cli.command_groups import GROUPS
+from esb.cli import COMMANDS, GROUPS, esb, reference
 from esb.config.loader import load_with_problems
 from esb.config.model import ProbeSpec, Waiver
 from esb.config.toml import keys
@@ -236,7 +235,7 @@ def test_the_page_of_the_commands_is_fresh() -> None:
 
 
 def test_every_command_stands_in_one_group_of_its_page_and_every_option_has_its_word() -> None:
-    assert sorted(name for _, names in GROUPS.values() for name in names) == sorted(COMMANDS)
+    assert sorted(name for names in GROUPS.values() for name in names) == sorted(COMMANDS)
     options = [(name, item) for name, command in reference.list_commands() for item in command.params]
     bare = [(name, item.name) for name, item in options if isinstance(item, click.Option) and not item.help]
     assert bare == []
