@@ -4,12 +4,30 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.engine.bus import Bus
+    from esb.engine.slots import Setup
+
+
+@hook
+def esb_slots(setup: Setup) -> None:
+    from esb.admin.monitoring.traffic_meter import TrafficMeter
+
+    meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock))
+    setup.slots.counters, setup.store.on_counted = meter, meter.count_made
+
+
+@hook
+def esb_open(bus: Bus) -> AbstractAsyncContextManager[None]:
+    from esb.admin.bus_parts import open_parts
+
+    return open_parts(bus)
 
 
 @hook

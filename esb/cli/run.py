@@ -18,9 +18,7 @@ import click
 from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
-from esb.admin.changes.applying import begin, promote_automatically, reload, set_files_notice
-from esb.admin.changes.file_watcher import watch_files
-from esb.admin.changes.outdated_warning import watch_outdated
+from esb.admin.changes.applying import promote_automatically, set_files_notice
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
@@ -55,7 +53,6 @@ from esb.network.egress import enforce_egress
 from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
-from esb.testing.scheduled_probes import run_probes
 
 log = logging.getLogger("esb")
 
@@ -310,21 +307,23 @@ async def _run_bus(
     async with AsyncExitStack() as stack:
         tracer = await _open_tracer(config, stack)
         bus = await stack.enter_async_context(
-            open_bus(config, registry, counters=metrics, workers=group, adapt_config=adapt_config, tracer=tracer)
+            open_bus(
+                config,
+                registry,
+                before_start=lambda bus: set_files_notice(bus, notice),
+                counters=metrics,
+                workers=group,
+                adapt_config=adapt_config,
+                tracer=tracer,
+            )
         )
-        set_files_notice(bus, notice)
-        await begin(bus)
         await close_interrupted(create_control_bus(bus))
         await canary_control.start_configured(bus)
-        if group is None and config.bus.reload == "watch":
-            bus.tasks.start(watch_files(lambda: bus.config, partial(reload, bus)), name="configuration file watcher")
-        bus.tasks.start(run_probes(bus), name="probes")
         if group is None:
             bus.tasks.start(promote_automatically(bus), name="canary promotion")
         address = await stack.enter_async_context(serve_api(bus, metrics))
         bus.tasks.start(run_alerts(bus), name="alerts")
         bus.tasks.start(keep_tables(create_control_bus(bus)), name="changes of tables")
-        bus.tasks.start(watch_outdated(create_control_bus(bus)), name="outdated deliveries")
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         await _wait_for_sources(bus, stopping)

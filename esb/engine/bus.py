@@ -15,15 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
-from esb.admin.access.refusal_journal import open_refusal_journal
-from esb.admin.monitoring.backlog_trend import BacklogTrend
-from esb.admin.monitoring.disk_sampler import DiskSampler
-from esb.admin.monitoring.lag_meter import SourceLags
-from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.store import config_history
 from esb.clock import Clock, SystemClock
 from esb.config.lint.remotes import find_unlisted_hosts
-from esb.config.locations import FilesNotice
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
 from esb.config.sections.topics import retention_by_name
@@ -72,7 +66,6 @@ from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
 from esb.plugin.watchdog import Stall, Watchdog
-from esb.testing.scheduled_probes import ProbeResult
 
 log = logging.getLogger("esb.runtime")
 
@@ -81,8 +74,7 @@ MIN_LANE_DRAIN_S = 1.0
 
 
 class Bus:
-    """A bus with its parts, made by `open_bus`. `files_notice` explains why the configuration on disk does not run.
-    `approval_warning` is set when the running configuration lacks approvals."""
+    """A bus with its parts, made by `open_bus`."""
 
     def __init__(self, setup: Setup, workers: WorkerGroup | None) -> None:
         running, store, clock, tasks, slots = setup.running, setup.store, setup.clock, setup.tasks, setup.slots
@@ -101,14 +93,9 @@ class Bus:
         self.started = clock.now()
         self.accepting = True
         self.change_lock, self.table_lock = asyncio.Lock(), asyncio.Lock()
-        self.files_notice, self.approval_warning = FilesNotice(), ""
-        self.tested_reload = ""  # the plan of the last reload whose dry run found no risk
-        self.probes: dict[str, ProbeResult] = {}
         self.format_notes = FormatNotes(running, clock)
         services.format.on_note = self.format_notes.add
-        self.traffic = TrafficMeter(slots.counters, clock)
-        self.counters = QualityCounters(self.traffic)
-        store.on_counted = self.traffic.count_made
+        self.counters = QualityCounters(slots.counters)
 
         lanes: dict[str, Lane] = {}
         sources: list[SourceState] = []
@@ -205,8 +192,6 @@ class Bus:
             lambda: build_mask(self.config, secrets=services.secrets),
             lambda: compared_targets(self.config),
         )
-        self.backlog_trend = BacklogTrend(store, clock)
-        self.source_lags = SourceLags(running, sources, clock, tasks, self.cluster.workers.number)
         self.erasures = Erasures(store, RunningParts(self.outbound, self.staged))
         self.maintenance = self._make_maintenance()
 
@@ -251,9 +236,6 @@ class Bus:
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "the comparison of targets": self.shadow_comparer.compare,
             "canary results": self.canary.update,
-            "the size of the store": DiskSampler(store, clock, self.config.data_folder).sample,
-            "the trend of the backlog": self.backlog_trend.sample,
-            "the lag of sources": self.source_lags.ask_due,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
             "secrets": lambda: fetch_secrets(self.config.secrets),
@@ -402,7 +384,6 @@ async def open_bus(
             await slot_blocks.enter_async_context(block)
         bus = Bus(setup, workers)
         services.gate.count_refusal = bus.counters.refused
-        services.gate.journal_refusal = (await stack.enter_async_context(open_refusal_journal(store, clock))).add_caller
         await bus.build(stack)
         for block in call_hook(esb_open, bus=bus):
             await stack.enter_async_context(block)

@@ -20,6 +20,17 @@ CONFIG_POLL_S = 5.0
 """Seconds until the probes of a new configuration are noticed."""
 
 
+class ProbeResult(Struct, frozen=True):
+    """The result of a probe's last run: the time, and the expectations that were not met."""
+
+    at: float
+    failures: tuple[str, ...]
+
+
+class ProbeResults(dict[str, ProbeResult]):
+    """The last result of each probe that this process runs, by name."""
+
+
 async def run_probes(bus: Bus) -> None:
     """Runs the due probes until it is cancelled, while no other worker or node does."""
     while True:
@@ -64,13 +75,13 @@ async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     from esb.testing.config_tests.live import run_live_test
     from esb.testing.config_tests.run_one import given_body
 
-    previous, name = bus.probes.get(probe.name), f"probe.{probe.name}"
+    previous, name = bus.parts[ProbeResults].get(probe.name), f"probe.{probe.name}"
     try:
         failures = await run_live_test(bus, probe, await asyncio.to_thread(given_body, bus.config, probe), probe.to)
     except (EsbError, OSError, KeyError) as error:
         failures = (describe(error),)
     now, text = bus.clock.now(), "; ".join(failures)
-    bus.probes[probe.name] = ProbeResult(now, failures)
+    bus.parts[ProbeResults][probe.name] = ProbeResult(now, failures)
     bus.services.healths[name] = Health("down" if failures else "up", text, now)
     if failures and (previous is None or not previous.failures):
         log.error("probe %s of route %s fails: %s", probe.name, probe.route, text)
@@ -80,13 +91,6 @@ async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
 
 def _remove_results(bus: Bus, current: set[str]) -> None:
     """Removes the results of probes that are no longer in the configuration or run on another worker."""
-    for name in set(bus.probes) - current:
-        del bus.probes[name]
+    for name in set(bus.parts[ProbeResults]) - current:
+        del bus.parts[ProbeResults][name]
         bus.services.healths.pop(f"probe.{name}", None)
-
-
-class ProbeResult(Struct, frozen=True):
-    """The result of a probe's last run: the time, and the expectations that were not met."""
-
-    at: float
-    failures: tuple[str, ...]

@@ -24,7 +24,7 @@ from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration
 from esb.testing.harness import Harness, open_harness
-from esb.testing.scheduled_probes import ProbeResult, run_probes
+from esb.testing.scheduled_probes import ProbeResult, ProbeResults, run_probes
 
 CONFIG = """
 esb = 1
@@ -67,10 +67,10 @@ async def probed(lines: str) -> AsyncIterator[Harness]:
 
 async def run_of(harness: Harness) -> ProbeResult:
     """The next run, when it has ended."""
-    before = harness.bus.probes.get("alive")
-    while harness.bus.probes.get("alive") is before:
+    before = harness.bus.parts[ProbeResults].get("alive")
+    while harness.bus.parts[ProbeResults].get("alive") is before:
         await wake_next(harness)
-    return harness.bus.probes["alive"]
+    return harness.bus.parts[ProbeResults]["alive"]
 
 
 async def wake_next(harness: Harness) -> None:

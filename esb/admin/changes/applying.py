@@ -11,7 +11,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from esb.admin.changes.approvals import NotApproved, check_approved, set_approval_warning
+from esb.admin.changes.approvals import ChangeState, NotApproved, check_approved, set_approval_warning
 from esb.admin.changes.risky_reload import list_risks
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
@@ -98,7 +98,7 @@ async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None) -> tuple
 
 def set_files_notice(bus: Bus, text: str) -> None:
     """Status shows this text until the files change."""
-    bus.files_notice = FilesNotice(hash_files(bus.config.file), text)
+    bus.parts[ChangeState].files_notice = FilesNotice(hash_files(bus.config.file), text)
 
 
 @contextmanager
@@ -161,11 +161,11 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
         if config.hash == bus.config.hash:
             return plan
         # All workers must keep the decision of their dry run, whatever messages have arrived since.
-        is_decided = bus.config.bus.reload != "watch" or (not dry and bus.tested_reload == plan.hash)
+        is_decided = bus.config.bus.reload != "watch" or (not dry and bus.parts[ChangeState].tested_reload == plan.hash)
         risks = [] if is_decided else await list_risks(bus, config, registry)
         if config.hash == bus.config.hash:  # a person has applied it meanwhile
             return plan
-        bus.tested_reload = plan.hash if dry and not risks else ""
+        bus.parts[ChangeState].tested_reload = plan.hash if dry and not risks else ""
         if not risks:
             await _apply(bus, config, registry, plan, act, dry=dry)
             return plan
@@ -177,7 +177,7 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
 def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
     """Shows the reason in status, and keeps a start from applying the files, unless they have changed again."""
     config, data = bus.config, bus.config.data_folder.absolute()
-    bus.files_notice = FilesNotice(files_hash, reason)
+    bus.parts[ChangeState].files_notice = FilesNotice(files_hash, reason)
     for folder in {data, bus_data_folder(data)} if hash_files(config.file) == files_hash else ():
         reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
 

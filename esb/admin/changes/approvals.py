@@ -7,9 +7,12 @@ import logging
 from collections.abc import Collection
 from functools import partial
 
+from msgspec import Struct, field
+
 from esb.admin.store import config_history
 from esb.admin.store.config_history import Plan
 from esb.admin.store.dead_letters import OperatorAction
+from esb.config.locations import FilesNotice
 from esb.engine.bus import Bus
 from esb.errors import EsbError
 
@@ -17,6 +20,17 @@ log = logging.getLogger("esb.config")
 
 BREAK_GLASS = "break-glass"
 """The action of an operator who applies a plan without its signatures."""
+
+
+class ChangeState(Struct):
+    """The state that the changes of its configuration leave in a running bus."""
+
+    files_notice: FilesNotice = field(default_factory=FilesNotice)
+    """Explains why the configuration on disk does not run."""
+    approval_warning: str = ""
+    """Set when the running configuration lacks approvals."""
+    tested_reload: str = ""
+    """The plan of the last reload whose dry run found no risk."""
 
 
 class NotApproved(EsbError):
@@ -63,9 +77,11 @@ async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
 def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     """Shows a problem in status and metrics for as long as a configuration runs that was applied without its
     signatures."""
-    bus.approval_warning = ""
+    bus.parts[ChangeState].approval_warning = ""
     if act.what == BREAK_GLASS:
-        bus.approval_warning = (
+        bus.parts[
+            ChangeState
+        ].approval_warning = (
             f"configuration {plan.after[:12]} was applied without the required signatures by {act.actor}: {act.why}"
         )
-        log.critical("%s", bus.approval_warning)
+        log.critical("%s", bus.parts[ChangeState].approval_warning)

@@ -10,7 +10,7 @@ from typing import TypedDict
 
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes import approvals
-from esb.admin.changes.approvals import BREAK_GLASS
+from esb.admin.changes.approvals import BREAK_GLASS, ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
 from esb.admin.messages.next_steps import release_command
@@ -140,7 +140,7 @@ async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
         if name in bus.config.targets
     ]
     return {
-        "table": plan.after, "before": plan.before, "disk": bus.files_notice.text, "back": restored,
+        "table": plan.after, "before": plan.before, "disk": bus.parts[ChangeState].files_notice.text, "back": restored,
         "waiting": await list_outdated_plans(bus, before), "next": release_command(restored),
     }  # fmt: skip
 

@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 
 from esb.admin.access.route_scope import read_senders
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_limit
@@ -131,8 +132,9 @@ async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
         "hash": config.hash, "file": str(config.file), "files": list(config.file_texts),
         "environment": config.environment, "reload": config.bus.reload, "approve": config.bus.approve,
         "approvers": config.bus.approvers, "routes": len(config.routes), "targets": len(config.targets),
-        "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry), "alarm": bus.approval_warning,
-        "notice": mask_of(bus).text(await asyncio.to_thread(bus.files_notice.text_for, config.file)),
+        "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry),
+        "alarm": bus.parts[ChangeState].approval_warning,
+        "notice": mask_of(bus).text(await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)),
     }  # fmt: skip
 
 

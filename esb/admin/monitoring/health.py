@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final, Literal, TypedDict
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.subscription_lag import overdue_problems
@@ -101,9 +102,9 @@ def _format_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
     """The reasons why the configuration on disk is not the running one. The bus stays ready."""
-    remark = rejection_reason if control.bus is None else control.bus.files_notice.text_for
+    remark = rejection_reason if control.bus is None else control.bus.parts[ChangeState].files_notice.text_for
     reason = await asyncio.to_thread(remark, control.config.file)
-    alarm = "" if control.bus is None else control.bus.approval_warning
+    alarm = "" if control.bus is None else control.bus.parts[ChangeState].approval_warning
     reasons = {"table": reason, "approval": alarm}
     problems: list[ProblemJson] = [
         {"component": name, "state": "degraded", "reason": text} for name, text in reasons.items() if text

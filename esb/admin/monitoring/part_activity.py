@@ -8,6 +8,7 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import details_reader
 from esb.admin.messages.waiting_reasons import last_error_text
+from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.request_types import ActivityRequest, LastAnswerRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, part_activity
@@ -116,8 +117,8 @@ async def _target_activity(control: ControlBus, name: str, activity: Activity) -
     return {
         **activity,
         "open_circuits": int(lane is not None and _is_circuit_open(lane)),
-        "shrinkage_per_s": 0.0 if bus is None else bus.backlog_trend.shrinkage_per_s(name),
-        "backlog": {} if bus is None else bus.backlog_trend.series(name),
+        "shrinkage_per_s": 0.0 if bus is None else bus.parts[BacklogTrend].shrinkage_per_s(name),
+        "backlog": {} if bus is None else bus.parts[BacklogTrend].series(name),
         "started": format_time(control.current_time if bus is None else bus.started),
         "failed_attempts": [
             {

@@ -6,7 +6,7 @@ from math import ceil
 from typing import NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.lag_meter import LagReading
+from esb.admin.monitoring.lag_meter import LagReading, SourceLags
 from esb.engine.ingress.source_runner import sources_of
 
 
@@ -29,7 +29,7 @@ def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list
     for name, route, spec in sources_of(control.config):
         if not spec.has_lag or route.off is not None:
             continue
-        reading = LagReading() if control.bus is None else control.bus.source_lags.reading(name)
+        reading = LagReading() if control.bus is None else control.bus.parts[SourceLags].reading(name)
         item: SourceLag = {
             "name": name.removeprefix("route."),
             "route": route.name,

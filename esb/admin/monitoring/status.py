@@ -22,6 +22,7 @@ from esb.features.shadow import shadow_answers
 from esb.features.shadow.endpoints import ComparisonCounts
 from esb.features.shadow.shadow_comparison import compared_targets
 from esb.hooks import call_hook, esb_status
+from esb.testing.scheduled_probes import ProbeResults
 
 
 class CanaryFigures(TypedDict):
@@ -155,7 +156,7 @@ def _connection_figures(control: ControlBus) -> list[Connections]:
 
 def _probe_results(control: ControlBus) -> list[ProbeStatus]:
     """The last result of each probe that this process runs."""
-    results = {} if control.bus is None else control.bus.probes
+    results = {} if control.bus is None else control.bus.parts[ProbeResults]
     return [
         {"name": name, "ok": not item.failures, "last": format_time(item.at), "failures": list(item.failures)}
         for name, item in results.items()

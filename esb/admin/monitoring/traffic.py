@@ -74,15 +74,15 @@ async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
         routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
     if bus is not None:
-        _add_rates(bus.traffic, routes, targets, links)
+        _add_rates(bus.parts[TrafficMeter], routes, targets, links)
         for kind, found, names in (("route", routes, bus.config.routes), ("target", targets, bus.config.targets)):
             for name in names:
-                found[name]["minutes"] = bus.traffic.series(f"{kind}.{name}")
+                found[name]["minutes"] = bus.parts[TrafficMeter].series(f"{kind}.{name}")
     return {
         "routes": [{"name": name, **figures} for name, figures in routes.items()],
         "targets": [{"name": name, **figures} for name, figures in targets.items()],
         "links": [{"name": f"{route} {target}", **figures} for (route, target), figures in links.items()],
-        "minutes": {} if bus is None else bus.traffic.series(""),
+        "minutes": {} if bus is None else bus.parts[TrafficMeter].series(""),
         "failing": [] if bus is None else _list_failing(bus),
     }
 
@@ -107,7 +107,7 @@ def _add_rates(meter: TrafficMeter, routes: Figures, targets: Figures, links: Fi
 def _list_failing(bus: Bus) -> list[NamedTime]:
     """The time since which each failing component has failed."""
     since = {name: item.since for name, item in bus.services.healths.items() if item.state != "up"}
-    for target, at in bus.traffic.failing_since.items():
+    for target, at in bus.parts[TrafficMeter].failing_since.items():
         since[f"target.{target}"] = min(at, since.get(f"target.{target}", at))
     return [{"name": name, "first": format_time(at)} for name, at in since.items()]
 

@@ -7,6 +7,7 @@ from typing import Literal, TypedDict
 from msgspec import to_builtins
 
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import parse_action
@@ -126,7 +127,11 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
         plan = await config_versions.promote_proven(bus, dry=dry)
     else:
         plan = await config_versions.promote(bus, parse_action(request, "promote"), dry=dry)
-    return {**_state_response("promoted", plan.after), "disk": bus.files_notice.text, "next": "esb history"}
+    return {
+        **_state_response("promoted", plan.after),
+        "disk": bus.parts[ChangeState].files_notice.text,
+        "next": "esb history",
+    }
 
 
 def _state_response(state: str, config_hash: str) -> CanaryState:

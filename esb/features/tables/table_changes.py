@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.changes.applying import set_files_notice, with_open_admin
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.store import config_history
 from esb.admin.store.dead_letters import OperatorAction
 from esb.config import locations
@@ -129,7 +130,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
         raise TableConflict("the configuration was changed at the same time; try again")
     if config is not running and bus.canary.is_running:
         raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
-    notice = await asyncio.to_thread(bus.files_notice.text_for, config.file)
+    notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
     await bus.store.write(partial(table_history.save_change, change=change, content=contents, pending=True))
     try:
         change = replace(change, replaces=await asyncio.to_thread(write_table, config, change, contents))

@@ -8,6 +8,7 @@ import pytest
 
 from esb.admin.changes import applying as history
 from esb.admin.changes.applying import PlanOutdated
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.store import config_history
 from esb.admin.store.config_history import Plan
 from esb.admin.store.dead_letters import OperatorAction
@@ -95,9 +96,9 @@ async def test_a_rollback_to_the_configuration_on_disk_leaves_no_warning() -> No
         await history.apply(bus.bus, write(bus, HEAD + ERP + ROUTE.format("erp") + "# two\n"), {}, APPLY)
         on_disk = bus.bus.config
         await history.roll_back(bus.bus, "", BACK)
-        assert bus.bus.files_notice.text_for(on_disk.file) == history.ROLLED_BACK
+        assert bus.bus.parts[ChangeState].files_notice.text_for(on_disk.file) == history.ROLLED_BACK
         await history.roll_back(bus.bus, on_disk.hash[:12], BACK)
-        assert bus.bus.files_notice.text_for(on_disk.file) == ""
+        assert bus.bus.parts[ChangeState].files_notice.text_for(on_disk.file) == ""
 
 
 async def test_where_deliveries_of_removed_targets_go_is_known_after_more_changes_and_a_restart(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from esb.admin.api.http_api import AdminApi
 from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring import lag_meter as source_lag
+from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.cli.sources import describe_lag
@@ -54,7 +55,7 @@ async def read_lag(bus: Harness, **log: Any) -> Any:
     of the maintenance that waits for a thread would ask at a time between."""
     change_log(bus.bus.config.folder / "log.json", **log)
     bus.clock.advance(source_lag.INTERVAL_S)
-    await bus.bus.source_lags.ask_due()
+    await bus.bus.parts[SourceLags].ask_due()
     await bus.settled()
     [lag] = (await read_status(create_control_bus(bus.bus), {}))["lags"]
     return lag
@@ -91,8 +92,8 @@ async def test_the_maintenance_asks_for_the_lag(tmp_path: Path) -> None:
     async with open_log(tmp_path) as bus:
         change_log(tmp_path / "log.json", end=4)
         await bus.advance(source_lag.INTERVAL_S)
-        await until(lambda: bus.bus.source_lags.reading("route.orders").lag is not None)
-        assert bus.bus.source_lags.reading("route.orders").lag.messages == 8
+        await until(lambda: bus.bus.parts[SourceLags].reading("route.orders").lag is not None)
+        assert bus.bus.parts[SourceLags].reading("route.orders").lag.messages == 8
 
 
 async def test_a_broker_that_fails_makes_the_lag_unknown_and_not_zero(tmp_path: Path) -> None:
@@ -109,7 +110,7 @@ async def test_a_broker_that_does_not_answer_is_given_up(tmp_path: Path, monkeyp
     async with open_log(tmp_path) as bus:
         await read_lag(bus, end=5)
         await read_lag(bus, hangs=True)
-        await until(lambda: "no answer within" in bus.bus.source_lags.reading("route.orders").error)
+        await until(lambda: "no answer within" in bus.bus.parts[SourceLags].reading("route.orders").error)
         assert (await read_lag(bus, hangs=False))["lag"] == 10
 
 
@@ -119,7 +120,7 @@ async def test_no_broker_is_asked_for_a_route_that_is_off_or_only_tested(
 ) -> None:
     async with open_log(tmp_path, more=more, sources=sources) as bus:
         await bus.advance(source_lag.INTERVAL_S)
-        assert bus.bus.source_lags.reading("route.orders") == source_lag.LagReading()
+        assert bus.bus.parts[SourceLags].reading("route.orders") == source_lag.LagReading()
         assert (await read_status(create_control_bus(bus.bus), {}))["lags"] == []
 
 

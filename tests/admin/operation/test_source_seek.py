@@ -20,6 +20,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import block_until, until
 
 from esb.admin.api.http_api import serve_api
+from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
@@ -70,7 +71,7 @@ async def running(folder: Path, log: Path, name: str = "shop", broker: str = "em
 
 
 async def has_lag(node: Node, messages: int) -> bool:
-    await node.bus.source_lags.ask_due()
+    await node.bus.parts[SourceLags].ask_due()
     return bool((await node.ask("/sources"))["lags"][0]["lag"] == messages)
 
 

@@ -21,6 +21,7 @@ from support.waiting import until
 
 from esb import Delivery, Receipt, Rejected, Reply, Script
 from esb.admin.monitoring.metrics import Metrics, write_metrics
+from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.clock import VirtualClock
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import sent_records
@@ -267,7 +268,7 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
         folder.mkdir()
         async with open_harness(TWO_ROUTES, folder=folder, clock=VirtualClock()) as harness:
             bus = harness.bus
-            patch.setattr(bus.traffic, "_counters", metrics)
+            patch.setattr(bus.parts[TrafficMeter], "_counters", metrics)
             outcomes = bus.outbound.lanes["out"].outcomes
             for at in range(0, len(rows), size):
                 outcomes.begin(rows[at : at + size])
@@ -275,7 +276,7 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
                 outcomes.flush()
             await until(lambda: outcomes.is_idle, pause=0)
             assert not any(row.exchange or bus.store.inflight.is_inflight("delivery", row.row) for row in rows[-50:])
-            traffic = bus.traffic.recent()
+            traffic = bus.parts[TrafficMeter].recent()
     counted = sorted(line for line in write_metrics(metrics.registry.collect()).splitlines() if b"_created" not in line)
     written = sorted((item for some in writes for item in some), key=lambda item: item.delivery.row)
     return written, traffic, counted, len(writes)

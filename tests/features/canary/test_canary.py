@@ -14,7 +14,7 @@ from support.waiting import until
 from esb.admin.changes import applying as history
 from esb.admin.changes import config_versions as tables
 from esb.admin.changes.applying import NoCanary, promote, promote_automatically
-from esb.admin.changes.approvals import NotApproved
+from esb.admin.changes.approvals import ChangeState, NotApproved
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
@@ -175,10 +175,12 @@ async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_eviden
             await orders(bus, 60)
             await trial.update()
             await bus.advance(10)
-        await until(lambda: bus.bus.config.hash == trial.config.hash and bool(bus.bus.files_notice.text))
+        await until(
+            lambda: bus.bus.config.hash == trial.config.hash and bool(bus.bus.parts[ChangeState].files_notice.text)
+        )
         task.cancel()
         assert bus.bus.canary.trial is None
-        assert bus.bus.files_notice.text.endswith("next.toml was promoted; mv next.toml routes.toml")
+        assert bus.bus.parts[ChangeState].files_notice.text.endswith("next.toml was promoted; mv next.toml routes.toml")
         await orders(bus, 1)
         assert TWO in bus.targets["erp"].bodies[-1]
         assert (await bus.bus.store.check_accounting()).balanced
@@ -279,7 +281,9 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
         assert bus.bus.canary.trial.config.hash == first
         await promote(bus.bus, OperatorAction(what="promote"))
         assert bus.bus.config.hash == first
-        assert bus.bus.files_notice.text.endswith(f"version {first[:12]} was promoted; change the file, then esb plan")
+        assert bus.bus.parts[ChangeState].files_notice.text.endswith(
+            f"version {first[:12]} was promoted; change the file, then esb plan"
+        )
 
 
 async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(tmp_path: Path) -> None:

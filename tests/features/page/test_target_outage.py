@@ -10,6 +10,7 @@ from support.page_bus import check_accessibility, open_tab, take_screenshots
 from support.users import bearer
 from support.wrong_plant import open_plant
 
+from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.errors import Throttled
 from esb.features.page.backlog_chart import draw_backlog
 
@@ -42,7 +43,7 @@ async def test_an_outage_is_finished_on_a_phone(browser: Browser, tmp_path: Path
         uid, *_ = await plant.order(4701, 4702, 4703)
         await plant.pause()
         for number in range(4704, 4708):
-            await plant.harness.bus.backlog_trend.sample()
+            await plant.harness.bus.parts[BacklogTrend].sample()
             await plant.harness.advance(60)
             await plant.order(number)
         assert list((await plant.get("/activity/target?name=erp"))["backlog"].values()) == [3, 4, 5, 6]

@@ -17,7 +17,6 @@ from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import decode_companion_files
 from esb.engine.bus import Bus, open_bus
-from esb.features.sql_lookups.lookup_refresh import refresh_periodically
 from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
 from esb.plugin.registry import load_plugins
 
@@ -73,7 +72,6 @@ def folder(tmp_path: Path) -> Path:
 @asynccontextmanager
 async def running(folder: Path) -> AsyncIterator[Bus]:
     async with open_bus(load(folder / "routes.toml", REGISTRY), REGISTRY) as bus:
-        bus.tasks.start(refresh_periodically(bus), name="lookups from databases")
         yield bus
 
 

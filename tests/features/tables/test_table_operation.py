@@ -10,6 +10,7 @@ from support.users import bearer
 from support.waiting import until
 
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.store.dead_letters import OperatorAction
 from esb.config.locations import rejection_reason
 from esb.engine.store import old_configs
@@ -29,7 +30,7 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
         assert (await tables.get("/review", draft=draft["id"]))["can_apply"]
         await tables.act("/apply", draft)
         assert (tmp_path / "lookups/plants.csv").read_bytes() == PLANTS
-        assert (rejection_reason(tmp_path / "routes.toml"), tables.bus.files_notice.text) == ("", "")
+        assert (rejection_reason(tmp_path / "routes.toml"), tables.bus.parts[ChangeState].files_notice.text) == ("", "")
 
 
 async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
@@ -92,10 +93,13 @@ async def test_a_workbook_is_changed_and_keeps_its_owner_and_the_warning_of_the_
     file, owner = tmp_path / "lookups/plants.xlsx", (os.getuid() or 4711, os.getgid() or 4711)
     async with open_table_bus(tmp_path, text, {"lookups/plants.xlsx": bytes(book)}) as tables:
         os.chown(file, *owner)
-        tables.bus.approval_warning = "applied without signatures"
+        tables.bus.parts[ChangeState].approval_warning = "applied without signatures"
         await tables.change("plants", code="007", plant="=Ulm", size="3")
         assert b64decode((await tables.get("/download", table="plants", format="file"))["content"]) == file.read_bytes()
-        assert (tables.plant("007"), tables.bus.approval_warning) == ("=Ulm", "applied without signatures")
+        assert (tables.plant("007"), tables.bus.parts[ChangeState].approval_warning) == (
+            "=Ulm",
+            "applied without signatures",
+        )
         assert (file.stat().st_uid, file.stat().st_gid) == owner
 
 

@@ -12,6 +12,7 @@ from support.nodes import BEGIN
 from support.waiting import until
 
 from esb import Accept, Accepted, Incoming, Position
+from esb.admin.monitoring.lag_meter import SourceLags
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.sqlite.locations import save_worker_count
@@ -85,10 +86,10 @@ async def test_only_the_first_worker_asks_for_the_lag(tmp_path: Path) -> None:
     text = PLAIN.replace('memory = "log"', 'log = "log.json"') + 'paused = "later"\n'
     log_source.change_log(tmp_path / "log.json", end=4)
     async with worker(tmp_path, 1, text) as one, worker(tmp_path, 2, text) as two:
-        await two.source_lags.ask_due()
-        await one.source_lags.ask_due()
-        assert (await until(lambda: one.source_lags.reading(SOURCE).lag)).messages == 8
-        assert two.source_lags.reading(SOURCE).lag is None
+        await two.parts[SourceLags].ask_due()
+        await one.parts[SourceLags].ask_due()
+        assert (await until(lambda: one.parts[SourceLags].reading(SOURCE).lag)).messages == 8
+        assert two.parts[SourceLags].reading(SOURCE).lag is None
 
 
 async def test_a_run_of_repeats_is_recognised_to_its_end_also_one_by_one_and_in_a_pipeline(tmp_path: Path) -> None:

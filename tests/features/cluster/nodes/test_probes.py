@@ -9,7 +9,7 @@ from support.nodes import PLAIN, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-from esb.testing.scheduled_probes import run_probes
+from esb.testing.scheduled_probes import ProbeResults, run_probes
 
 PROBE = """
 [[probe]]
@@ -31,8 +31,8 @@ async def test_one_node_of_a_group_runs_a_probe_whichever_delivers_it_r28(broker
         for each in (one, other):
             each.bus.tasks.start(run_probes(each.bus), name="probes")
         await until(lambda: len(one.targets["erp"].taken) + len(other.targets["erp"].taken) > 2)
-        await until(lambda: bool({**one.bus.probes, **other.bus.probes}))
-        found = [each.bus.probes for each in (one, other) if each.bus.probes]
+        await until(lambda: bool({**one.bus.parts[ProbeResults], **other.bus.parts[ProbeResults]}))
+        found = [each.bus.parts[ProbeResults] for each in (one, other) if each.bus.parts[ProbeResults]]
         assert [probe["alive"].failures for probe in found] == [()]
         assert {item.headers["esb-probe"] for each in (one, other) for item in each.targets["erp"].taken} == {"alive"}
         assert min(await one.accepted(), await other.accepted()) == 0

@@ -12,6 +12,7 @@ from support.amqp_bus import BEGIN, channel, codes, publish, running, source, st
 from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import until
 
+from esb.admin.monitoring.lag_meter import SourceLags
 from esb.config.loader import load
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Incoming
@@ -209,11 +210,11 @@ async def test_the_lag_of_a_paused_source_is_the_length_of_its_queue(
 ) -> None:
     await publish(broker, queue, *(aio_pika.Message(b"{}") for _ in range(300)))
     async with running(tmp_path, source(broker, queue, rest='paused = "later"\n')) as (bus, _):
-        await bus.source_lags.ask_due()
-        assert (await until(lambda: bus.source_lags.reading("route.in").lag)).messages == 300
+        await bus.parts[SourceLags].ask_due()
+        assert (await until(lambda: bus.parts[SourceLags].reading("route.in").lag)).messages == 300
 
 
 async def test_the_lag_of_a_missing_queue_is_unknown(broker: Rabbit, queue: str, tmp_path: Path) -> None:
     async with running(tmp_path, source(broker, queue, rest='paused = "later"\n')) as (bus, _):
-        await bus.source_lags.ask_due()
-        assert "NOT_FOUND" in await until(lambda: bus.source_lags.reading("route.in").error)
+        await bus.parts[SourceLags].ask_due()
+        assert "NOT_FOUND" in await until(lambda: bus.parts[SourceLags].reading("route.in").error)

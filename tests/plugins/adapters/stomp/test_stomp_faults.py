@@ -18,6 +18,7 @@ from support.stomp_peers import scripted_broker
 from support.waiting import until
 
 from esb import Accepted, Busy, Delivery, MaybeSent, OptionError, Rejected, Reply, Unauthorized, Unavailable
+from esb.admin.monitoring.lag_meter import SourceLags
 
 TEXTS = st.text(st.sampled_from("\\nrc:\r\n ü"), max_size=6)
 
@@ -298,9 +299,9 @@ asks = {{ from = {{ stomp = "{broker.url}", queue = "a", lag = true }}, to = ["e
 quiet = {{ from = {{ stomp = "{broker.url}", queue = "b" }}, to = ["erp"] }}
 """
     async with amqp_bus.running(tmp_path, text) as (bus, _):
-        await bus.source_lags.ask_due()
-        await until(lambda: "is not Artemis" in bus.source_lags.reading("route.asks").error)
-        assert bus.source_lags.reading("route.quiet").error == ""
+        await bus.parts[SourceLags].ask_due()
+        await until(lambda: "is not Artemis" in bus.parts[SourceLags].reading("route.asks").error)
+        assert bus.parts[SourceLags].reading("route.quiet").error == ""
 
 
 async def test_messages_that_a_system_has_made_of_one_delivery_are_told_apart_by_their_headers(broker, services):

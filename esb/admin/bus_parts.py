@@ -1,0 +1,42 @@
+"""The parts, jobs and tasks that the admin API adds to a bus."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+from esb.admin.access.refusal_journal import open_refusal_journal
+from esb.admin.changes.applying import begin, reload
+from esb.admin.changes.approvals import ChangeState
+from esb.admin.changes.file_watcher import watch_files
+from esb.admin.changes.outdated_warning import watch_outdated
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.backlog_trend import BacklogTrend
+from esb.admin.monitoring.disk_sampler import DiskSampler
+from esb.admin.monitoring.lag_meter import SourceLags
+from esb.engine.bus import Bus
+from esb.testing.scheduled_probes import ProbeResults, run_probes
+
+
+@asynccontextmanager
+async def open_parts(bus: Bus) -> AsyncIterator[None]:
+    """Measures the bus, journals refused callers, and follows the changes of its configuration."""
+    store, clock, workers = bus.store, bus.clock, bus.cluster.workers
+    bus.parts.add(ChangeState())
+    bus.parts.add(ProbeResults())
+    lags = bus.parts.add(SourceLags(bus.running, bus.inbound.sources, clock, bus.tasks, workers.number))
+    bus.maintenance.add("the size of the store", DiskSampler(store, clock, bus.config.data_folder).sample)
+    bus.maintenance.add("the trend of the backlog", bus.parts.add(BacklogTrend(store, clock)).sample)
+    bus.maintenance.add("the lag of sources", lags.ask_due)
+    if not bus.is_test:
+        bus.on_start.append(partial(begin, bus))
+        bus.background["probes"] = partial(run_probes, bus)
+        bus.background["outdated deliveries"] = partial(watch_outdated, create_control_bus(bus))
+        if workers.own_folder is None and bus.config.bus.reload == "watch":
+            bus.background["configuration file watcher"] = partial(
+                watch_files, lambda: bus.config, partial(reload, bus)
+            )
+    async with open_refusal_journal(store, clock) as journal:
+        bus.services.gate.journal_refusal = journal.add_caller
+        yield
