@@ -17,6 +17,7 @@ import pluggy
 if TYPE_CHECKING:
     from esb.admin.endpoints.endpoint import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.cli.cli_part import CliPart
     from esb.engine.bus import Bus
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
@@ -51,6 +52,11 @@ def esb_endpoints() -> Sequence[Endpoint] | None:
 @_spec
 def esb_status() -> StatusPart | None:
     """Returns the fields and problems that the status gets, of a running or a stopped bus."""
+
+
+@_spec
+def esb_cli() -> CliPart | None:
+    """Returns additions to the commands of the core."""
 
 
 def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs) -> list[R]:

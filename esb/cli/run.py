@@ -49,6 +49,7 @@ from esb.features.tables.table_changes import restore_stored
 from esb.features.tables.upkeep import keep_tables
 from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
+from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
 from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
@@ -98,6 +99,8 @@ def run(
     """Run the bus until SIGTERM. Deliveries in progress are then finished; a second SIGTERM stops at once."""
     place = _absolute_file(file)
     if place is not None and worker is None:
+        for part in call_hook(esb_cli):
+            part.before_load(data_folder(place))
         restore_stored(data_folder(place))
     last_good = load_last_good(place) if again else None
     config, registry, notice = _select_config(place, use_last_good) if last_good is None else (*last_good, "")
@@ -337,6 +340,8 @@ async def _run_bus(
         if group is None:
             log.info("sources: %s", describe_inputs(config))
         await announce_page(config)
+        for part in call_hook(esb_cli):
+            await part.announce(config)
         log.info("next: esb status")
         await stopping.wait()
         log.info("stopping: sources are closed, deliveries in progress are finished (stop again to end at once)")
