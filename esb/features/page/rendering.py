@@ -1,4 +1,6 @@
-"""The templates of the page, with their filters and functions."""
+"""The templates of the page, with their filters and functions.
+
+"tables/grid.html" is `templates/grid.html` of the feature `tables`. The page's own templates have no prefix."""
 
 from __future__ import annotations
 
@@ -13,13 +15,13 @@ from urllib.parse import quote, urlencode
 
 from esb.admin.held.body_editing import readable_text
 from esb.features.page import formats
+from esb.hooks import list_features
 
 if TYPE_CHECKING:
     import jinja2
     from jinja2.runtime import Context
 
 STATIC_PATH: Final = "/static/"
-_FOLDER: Final = Path(__file__).parent
 
 
 def url(path: str, /, *segments: object, **query: object) -> str:
@@ -34,10 +36,16 @@ def command(*words: object) -> str:
     return shlex.join(["esb", *(str(word) for word in words if word not in (None, ""))])
 
 
+def _find_folders(name: str) -> dict[str, Path]:
+    """The folder with this name of each feature that has one."""
+    folders = {feature: Path(__file__).parents[1] / feature / name for feature in list_features()}
+    return {feature: folder for feature, folder in folders.items() if folder.is_dir()}
+
+
 @cache
 def read_static_files() -> Mapping[str, bytes]:
-    """The style sheets, scripts and pictures by name."""
-    return {path.name: path.read_bytes() for path in (_FOLDER / "static").iterdir()}
+    """The style sheets, scripts and pictures of all features, by name."""
+    return {path.name: path.read_bytes() for folder in _find_folders("static").values() for path in folder.iterdir()}
 
 
 @cache
@@ -62,8 +70,9 @@ def _moment(context: Context, moment: formats.Moment) -> str:
 def _environment() -> jinja2.Environment:
     import jinja2  # with the first page: most buses never show one
 
+    loaders = {feature: jinja2.FileSystemLoader(folder) for feature, folder in _find_folders("templates").items()}
     environment = jinja2.Environment(
-        loader=jinja2.FileSystemLoader(_FOLDER / "templates"),
+        loader=jinja2.ChoiceLoader([loaders["page"], jinja2.PrefixLoader(loaders)]),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
