@@ -24,7 +24,7 @@ async def _read_seen(visit: Visit) -> dict[str, Any]:
 
 
 async def list_drafts(visit: Visit) -> web.Response:
-    return visit.render("drafts.html", **await visit.get("/drafts"))
+    return visit.render("drafts/list.html", **await visit.get("/drafts"))
 
 
 async def open_file(visit: Visit) -> web.Response:
@@ -34,7 +34,7 @@ async def open_file(visit: Visit) -> web.Response:
 
 async def show_draft(visit: Visit, **values: Any) -> web.Response:
     draft = await visit.get("/drafts/show", draft=visit.request.match_info["id"])
-    name = "draft_submission.html" if draft["template"] else "draft_text.html"
+    name = "drafts/submission.html" if draft["template"] else "drafts/text.html"
     return visit.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
 
 
@@ -58,7 +58,7 @@ async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response
     try:
         return await show_draft(visit, http_status=error.status, notice=notice, unsaved=text)
     except Refused:
-        return visit.render("draft_unsaved.html", http_status=error.status, notice=notice, unsaved=text)
+        return visit.render("drafts/unsaved.html", http_status=error.status, notice=notice, unsaved=text)
 
 
 async def _act(visit: Visit, endpoint: str, done: str, address: str = "") -> web.Response:
@@ -92,7 +92,7 @@ async def _render_form(
 ) -> web.Response:
     for form in (await visit.get("/drafts"))["templates"]:
         if form["name"] == visit.request.match_info["name"]:
-            return visit.render("draft_form.html", form=form, typed=typed, errors=errors, **values)
+            return visit.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
     raise NotFound("there is no such form for you")
 
 

@@ -29,4 +29,4 @@ def _render_rows(visit: Visit, overview: Overview, kind: str, rows: Sequence[Row
 
 
 async def list_alerts(visit: Visit) -> web.Response:
-    return visit.render("alerts.html", found=await visit.get("/alerts", all="1"))
+    return visit.render("alerts/list.html", found=await visit.get("/alerts", all="1"))

@@ -31,7 +31,7 @@ async def _render_dry_run(
     found = await visit.get("/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN)
     visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
     return visit.render(
-        "replay_dry_run.html",
+        "replay/dry_run.html",
         http_status=refusal.status if refusal else 200,
         selection=selection,
         seen=selection.up_to(found["last"]),
@@ -63,13 +63,13 @@ async def start(visit: Visit) -> web.Response:
 async def list_replays(visit: Visit) -> web.Response:
     found = await visit.get("/replays")
     runs = sorted(found["replays"], key=lambda run: run["started"], reverse=True)
-    return visit.render("replays.html", found=found, runs=runs)
+    return visit.render("replay/list.html", found=found, runs=runs)
 
 
 async def show_replay(visit: Visit) -> web.Response:
     run = await visit.get("/replays/{name}", name=visit.request.match_info["name"])
     selection = HeldSelection(run["kind"], run["selection"]) if run["kind"] in TITLES else None
-    return visit.render("replay.html", run=run, selection=selection)
+    return visit.render("replay/progress.html", run=run, selection=selection)
 
 
 async def stop(visit: Visit) -> web.Response:
