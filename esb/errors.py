@@ -39,6 +39,8 @@ class EsbError(Exception):
     """The root of all errors. `code` is stable and has its own page under docs/reference/errors."""
 
     code = "E900"
+    admin_status = 503
+    """The HTTP status with which the admin API reports the error."""
 
 
 class ConfigError(EsbError):
@@ -82,6 +84,7 @@ class MessageError(EsbError):
     """
 
     code = "M200"
+    admin_status = 422
 
     def __init__(
         self, message: str, *, code: str | None = None, errors: Sequence[Problem] = (), place: str = ""
@@ -182,6 +185,7 @@ class Conflict(MessageError):
     """The idempotency key was used before with another payload."""
 
     code = "M270"
+    admin_status = 409
 
 
 class Refusal(EsbError):
@@ -279,6 +283,7 @@ class Unauthorized(DeliveryError):
     locked."""
 
     code = "D430"
+    admin_status = 401
 
 
 class NoCredentials(Unauthorized):

@@ -34,48 +34,56 @@ class NotFound(EsbError):
     """The requested object does not exist."""
 
     code = "C404"
+    admin_status = 404
 
 
 class DraftOutdated(EsbError):
     """A draft of the configuration does not fit the request or the files on disk."""
 
     code = "C950"
+    admin_status = 409
 
 
 class UnknownName(EsbError):
     """The configuration has no route or target, or esb no state, with this name."""
 
     code = "C420"
+    admin_status = 404
 
 
 class NodeStateUnknown(EsbError):
     """Whether the node is alive is unknown now, so that it is not treated as dead."""
 
     code = "C421"
+    admin_status = 409
 
 
 class SourceNotClosed(EsbError):
     """A source is not known to be closed in every worker and node."""
 
     code = "C900"
+    admin_status = 409
 
 
 class BusNotRunning(EsbError):
     """This command needs a running bus."""
 
     code = "C503"
+    admin_status = 409
 
 
 class Forbidden(EsbError):
     """The user lacks the role or the right for this request."""
 
     code = "C403"
+    admin_status = 403
 
 
 class BadRequest(EsbError):
     """The request is not valid."""
 
     code = "C400"
+    admin_status = 400
 
 
 def parse_kind(request: Mapping[str, Any]) -> HeldQueue:

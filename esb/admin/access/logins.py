@@ -38,6 +38,7 @@ class NoGroup(EsbError):
     """A provider knows the person, who is in none of the groups of the configuration."""
 
     code = "C831"
+    admin_status = 403
 
 
 class Login(Struct, frozen=True):

@@ -63,18 +63,21 @@ class PlanOutdated(EsbError):
     """The running configuration or the files have changed since the plan was made."""
 
     code = "S570"
+    admin_status = 409
 
 
 class NoCanary(EsbError):
     """No trial runs that could be promoted or undone."""
 
     code = "S580"
+    admin_status = 409
 
 
 class UnknownConfig(EsbError):
     """There is no earlier configuration to return to."""
 
     code = "S571"
+    admin_status = 404
 
 
 def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) -> tuple[Config, Registry]:

@@ -37,6 +37,7 @@ class NotApproved(EsbError):
     """Signatures are missing, or the running configuration needs none."""
 
     code = "S572"
+    admin_status = 409
 
 
 async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:

@@ -21,6 +21,7 @@ class TargetsUnreachable(EsbError):
     """Targets of a new configuration do not respond, or refuse the login."""
 
     code = "S586"
+    admin_status = 409
 
 
 async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:

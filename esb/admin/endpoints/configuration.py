@@ -27,7 +27,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="The running configuration: its hash, its files, and the rules for changing it",
         handler=show_config,
         scope=scopes.SEE_CONFIG,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -36,7 +36,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="The running configuration with all defaults and the origin of each value, masked",
         handler=show_config_text,
         request=requests.ConfigTextRequest,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -45,7 +45,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=show_route,
         scope=scopes.SEE_ROUTE,
         request=requests.Named,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -54,7 +54,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=show_target,
         scope=scopes.SEE_TARGET,
         request=requests.Named,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -63,7 +63,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="What a rollback to the configuration with this hash would change",
         handler=compare_earlier,
         request=requests.EarlierRequest,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -75,7 +75,8 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=show_plan,
         scope=scopes.SEE_CHANGE,
         request=requests.PlanRequest,
-        is_local=True,
+        ask="one",
+        is_slow=True,
     ),
     Endpoint(
         method="POST",
@@ -92,7 +93,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=list_versions,
         scope=scopes.SEE_HISTORY,
         request=requests.Limited,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="POST",
@@ -102,7 +103,8 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=apply_plan,
         scope=scopes.APPLY_CHANGE,
         request=requests.ApplyRequest,
-        is_local=True,
+        ask="all_or_none",
+        after_dry_run=lambda tried: {"probe": False},
     ),
     Endpoint(
         method="POST",
@@ -112,7 +114,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         handler=approve_plan,
         scope=scopes.APPROVE_CHANGE,
         request=requests.ApproveRequest,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="POST",
@@ -121,7 +123,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
         request=requests.ChangeRequest,
-        is_local=True,
+        ask="all_or_none",
     ),
     Endpoint(
         method="POST",
@@ -130,7 +132,8 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="Goes back to a previous configuration",
         handler=roll_back_config,
         request=requests.SwitchRequest,
-        is_local=True,
+        ask="all_or_none",
+        after_dry_run=lambda tried: {"table": tried.get("table")},
     ),
     Endpoint(
         method="GET",
@@ -164,7 +167,8 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="Starts the test of the configuration that [bus] canary names",
         handler=start_canary,
         request=requests.SwitchRequest,
-        is_local=True,
+        ask="all_or_none",
+        after_dry_run=lambda tried: {"table": tried.get("table")},
     ),
     Endpoint(
         method="POST",
@@ -173,7 +177,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="Ends the test: the running configuration plans all messages again, on every node",
         handler=undo_canary,
         request=requests.Action,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="POST",
@@ -183,6 +187,6 @@ CONFIGURATION_ENDPOINTS: Final = (
         "test is complete",
         handler=promote_canary,
         request=requests.PromoteRequest,
-        is_local=True,
+        ask="all_or_none",
     ),
 )

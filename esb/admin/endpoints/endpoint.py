@@ -17,6 +17,8 @@ from esb.config.model import Role
 
 Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
 """Takes the request type of its endpoint and returns a TypedDict."""
+Post = Callable[[str, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
+"""Sends parameters to a path, and returns the status and the response."""
 
 
 class Parameter(Struct, frozen=True):
@@ -30,17 +32,24 @@ class Parameter(Struct, frozen=True):
 
 
 class Endpoint(Struct, frozen=True, kw_only=True):
-    """One endpoint. A local one (`is_local`) is answered by the node that gets the request, never by the whole group.
-    `rejection` says when the response may have another status of 400 or more. `payloads` says whether the content of
-    messages comes out: "partly" is withheld from a user without the right, "always" refuses that user. A
-    response in which only `payload_field` can have content is recorded as a view only when it does."""
+    """One endpoint. `rejection` says when the response may have another status of 400 or more. `payloads` says whether
+    the content of messages comes out: "partly" is withheld from a user without the right, "always" refuses that user.
+    A response in which only `payload_field` can have content is recorded as a view only when it does."""
 
     method: str
     path: str
     about: str
     handler: Handler
     request: type = NoParameters
-    is_local: bool = False
+    ask: Literal["all", "workers", "one", "first", "all_or_none"] = "all"
+    """The members that answer: all workers and nodes; or of this machine all workers, any one, or the first, whose
+    store has the things that exist only once. With "all_or_none" all workers must pass a dry run before any changes."""
+    after_dry_run: Callable[[Mapping[str, object]], Mapping[str, object]] | None = None
+    """Takes the response of that dry run, and returns the parameters that it has decided."""
+    in_workers: Callable[[Post, Post, Mapping[str, Any]], Awaitable[tuple[int, Any]]] | None = None
+    """Makes a change of several steps in place of the handler, by requests to the first worker and to all or none."""
+    is_slow: bool = False
+    """A worker gets as much time as for a plan. It always does with "first"."""
     is_internal: bool = False
     """Only for workers and nodes: refused over TCP."""
     rejection: str = ""
@@ -58,6 +67,11 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         force_setattr(self, "parameters", (*_derive_parameters(self.request, self.method, self.path), *limits))
         if (self.payloads == "partly") != ("withhold" in self.request.__annotations__):
             raise TypeError(f'{self.path}: payloads="partly" and a request with `withhold` belong together')
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the machine that gets the request answers it alone."""
+        return self.ask != "all"
 
     @property
     def needed_role(self) -> Role:

@@ -50,7 +50,7 @@ MESSAGES_ENDPOINTS: Final = (
         handler=explain_pasted,
         scope=scopes.EDIT_ROUTE,
         request=requests.PastedMessage,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -99,7 +99,7 @@ MESSAGES_ENDPOINTS: Final = (
         handler=inject_message,
         scope=scopes.EDIT_ROUTE,
         request=requests.InjectRequest,
-        is_local=True,
+        ask="one",
         rejection="the route refuses the message",
     ),
     Endpoint(
@@ -109,6 +109,6 @@ MESSAGES_ENDPOINTS: Final = (
         about="Runs a test in the running bus: its message (base64) is sent to other targets, or to none",
         handler=run_test,
         request=requests.TryRequest,
-        is_local=True,
+        ask="one",
     ),
 )

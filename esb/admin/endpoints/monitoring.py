@@ -29,14 +29,14 @@ MONITORING_ENDPOINTS: Final = (
         about="Whether the process is alive",
         handler=read_health,
         scope=scopes.SEE_HEALTH,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="GET",
         path="/ready",
         about="Whether all parts of the configuration are running",
         handler=read_readiness,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="GET",
@@ -59,7 +59,7 @@ MONITORING_ENDPOINTS: Final = (
         handler=read_summary,
         scope=scopes.SEE_SUMMARY,
     ),
-    Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, is_local=True),
+    Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, ask="one"),
     Endpoint(method="GET", path="/account", about="Checks the accounting", handler=check_accounting),
     Endpoint(
         method="GET",
@@ -99,7 +99,7 @@ MONITORING_ENDPOINTS: Final = (
         about="Sends a test notification to a channel",
         handler=send_test,
         request=requests.TestAlertRequest,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="GET",
@@ -114,6 +114,7 @@ MONITORING_ENDPOINTS: Final = (
         role="admin",
         about="The records of the journal with their hashes, by store",
         handler=list_records,
+        is_slow=True,
         request=requests.RecordsRequest,
     ),
     Endpoint(
@@ -122,6 +123,7 @@ MONITORING_ENDPOINTS: Final = (
         role="admin",
         about="Verifies the hash chain of each store's journal",
         handler=verify_chains,
+        is_slow=True,
         request=requests.VerifyRequest,
     ),
     Endpoint(

@@ -41,7 +41,7 @@ OPERATION_ENDPOINTS: Final = (
         about="Sets a paused source to an offset or a time at its broker",
         handler=seek_source,
         request=requests.SeekSourceRequest,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="POST",
@@ -143,7 +143,7 @@ OPERATION_ENDPOINTS: Final = (
         about="Backs up the store into a new folder on the machine of the bus",
         handler=back_up_store,
         request=requests.BackupRequest,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="POST",
@@ -152,7 +152,7 @@ OPERATION_ENDPOINTS: Final = (
         handler=probe_target,
         scope=scopes.PAUSE_TARGET,
         request=requests.TargetRequest,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="POST",
@@ -161,7 +161,7 @@ OPERATION_ENDPOINTS: Final = (
         about="Closes the sources and finishes deliveries in progress",
         handler=drain_bus,
         request=requests.Action,
-        is_local=True,
+        ask="workers",
     ),
     Endpoint(
         method="GET",
@@ -169,7 +169,7 @@ OPERATION_ENDPOINTS: Final = (
         about="The nodes of the group",
         handler=list_nodes,
         scope=scopes.SEE_NODES,
-        is_local=True,
+        ask="one",
     ),
     Endpoint(
         method="POST",
@@ -178,6 +178,6 @@ OPERATION_ENDPOINTS: Final = (
         about="Removes a node that will never come back",
         handler=forget_node,
         request=requests.ForgetNodeRequest,
-        is_local=True,
+        ask="one",
     ),
 )

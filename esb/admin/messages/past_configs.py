@@ -48,6 +48,7 @@ class ConfigUnavailable(EsbError):
     """The configuration cannot be loaded, or did not exist."""
 
     code = "C425"
+    admin_status = 409
 
 
 class LoadedConfig:

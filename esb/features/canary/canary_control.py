@@ -45,6 +45,7 @@ class TrialChanged(EsbError):
     """The file to try has changed since all workers agreed on it."""
 
     code = "S590"
+    admin_status = 409
 
 
 async def start_configured(bus: Bus) -> None:

@@ -16,7 +16,7 @@ DRAFT_ENDPOINTS: Final = (
         about="The drafts of the configuration, and the files and forms that the caller may use",
         handler=viewing.list_drafts,
         request=OnBehalf,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -25,7 +25,7 @@ DRAFT_ENDPOINTS: Final = (
         about="A draft with its problems, and its conflict with the file on disk",
         handler=viewing.show_draft,
         request=requests.DraftRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -36,7 +36,7 @@ DRAFT_ENDPOINTS: Final = (
         about="The plan of a draft, for a person who may apply it",
         handler=viewing.plan_draft,
         request=requests.DraftPlanRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -45,7 +45,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Tries a message on a draft; nothing is stored or sent",
         handler=viewing.explain_on_draft,
         request=requests.DraftMessage,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -54,7 +54,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Begins a draft with the text of a file of the configuration",
         handler=editing.open_file,
         request=requests.OpenRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -63,7 +63,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Saves the text of a draft",
         handler=editing.save_text,
         request=requests.SaveRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -72,7 +72,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Takes the changes of the file on disk into a draft",
         handler=editing.merge_disk,
         request=requests.RevisionRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -81,7 +81,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Submits the form of a template for approval",
         handler=editing.submit_form,
         request=requests.FormRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -90,7 +90,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Returns a submission to its author",
         handler=editing.reject_draft,
         request=requests.RevisionRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -99,7 +99,7 @@ DRAFT_ENDPOINTS: Final = (
         about="Deletes a draft",
         handler=editing.discard_draft,
         request=requests.RevisionRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -108,7 +108,8 @@ DRAFT_ENDPOINTS: Final = (
         about="Writes and applies a draft, if it has this revision and this plan",
         handler=applying.apply_draft,
         request=requests.DraftApplyRequest,
-        is_local=True,
+        ask="first",
+        in_workers=applying.apply_in_workers,
     ),
     Endpoint(
         method="POST",
@@ -117,7 +118,7 @@ DRAFT_ENDPOINTS: Final = (
         about="The first step of /drafts/apply: checks the draft and writes its file",
         handler=applying.write_draft,
         request=requests.DraftApplyRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -126,6 +127,6 @@ DRAFT_ENDPOINTS: Final = (
         about="The last step of /drafts/apply: deletes a draft that runs, or puts its file back",
         handler=applying.close_draft,
         request=requests.DraftRequest,
-        is_local=True,
+        ask="first",
     ),
 )

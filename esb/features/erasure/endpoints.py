@@ -16,6 +16,7 @@ SUBJECT_ENDPOINTS: Final = (
         role="admin",
         about="The messages of a subject, and what an erasure would do; repeat it while it gives new links",
         handler=find_subject,
+        is_slow=True,
         request=requests.SubjectRequest,
     ),
     Endpoint(
@@ -25,6 +26,7 @@ SUBJECT_ENDPOINTS: Final = (
         payloads="always",
         about="The own messages of a subject with their bodies and deliveries",
         handler=export_subject,
+        is_slow=True,
         request=requests.ExportRequest,
     ),
     Endpoint(
@@ -33,6 +35,7 @@ SUBJECT_ENDPOINTS: Final = (
         role="admin",
         about="Erases the messages of a subject, and gives the receipt",
         handler=erase_subject,
+        is_slow=True,
         request=requests.EraseRequest,
     ),
     Endpoint(
@@ -41,6 +44,7 @@ SUBJECT_ENDPOINTS: Final = (
         role="admin",
         about="The legal holds, and the erasures that are not complete",
         handler=list_holds,
+        is_slow=True,
     ),
     Endpoint(
         method="POST",
@@ -48,6 +52,7 @@ SUBJECT_ENDPOINTS: Final = (
         role="admin",
         about="Places a legal hold on the messages of a subject or a route",
         handler=place_hold,
+        is_slow=True,
         request=requests.HoldRequest,
     ),
     Endpoint(
@@ -56,6 +61,7 @@ SUBJECT_ENDPOINTS: Final = (
         role="admin",
         about="Ends a legal hold",
         handler=release_hold,
+        is_slow=True,
         request=requests.ReleaseHoldRequest,
     ),
 )

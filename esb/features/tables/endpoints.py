@@ -16,7 +16,7 @@ TABLES_ENDPOINTS: Final = (
         about="The tables of the running configuration, with their drafts",
         handler=views.list_tables,
         request=OnBehalf,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -25,7 +25,7 @@ TABLES_ENDPOINTS: Final = (
         about="Rows of a table or of a draft, with their use",
         handler=views.show_rows,
         request=requests.RowsRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -34,7 +34,7 @@ TABLES_ENDPOINTS: Final = (
         about="A table as CSV, as a workbook, or as its own file",
         handler=views.download_table,
         request=requests.DownloadRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -43,7 +43,7 @@ TABLES_ENDPOINTS: Final = (
         about="The changes of a table: who edited and who approved",
         handler=views.show_history,
         request=requests.HistoryRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -52,7 +52,7 @@ TABLES_ENDPOINTS: Final = (
         about="Makes or changes a draft, by edits or by an upload",
         handler=editing.edit_table,
         request=requests.EditRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -61,7 +61,7 @@ TABLES_ENDPOINTS: Final = (
         about="Adds to a draft the changes that were made meanwhile",
         handler=editing.merge_draft,
         request=requests.MergeRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -70,7 +70,7 @@ TABLES_ENDPOINTS: Final = (
         about="Makes the draft that takes a change back",
         handler=editing.undo_change,
         request=requests.ChangeRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -81,7 +81,7 @@ TABLES_ENDPOINTS: Final = (
         about="Changed cells, errors and conflicts of a draft, and its effect on the last messages",
         handler=review.review_draft,
         request=requests.ReviewRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -90,7 +90,7 @@ TABLES_ENDPOINTS: Final = (
         about="Applies a draft, submits it for approval, or schedules it",
         handler=applying.submit_draft,
         request=requests.SubmitRequest,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -99,7 +99,7 @@ TABLES_ENDPOINTS: Final = (
         about="Approves a submitted draft",
         handler=applying.approve_draft,
         request=requests.DraftAction,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -108,7 +108,7 @@ TABLES_ENDPOINTS: Final = (
         about="Opens a submitted or scheduled draft again",
         handler=applying.reject_draft,
         request=requests.DraftAction,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="POST",
@@ -117,7 +117,7 @@ TABLES_ENDPOINTS: Final = (
         about="Deletes a draft",
         handler=applying.discard_draft,
         request=requests.DraftAction,
-        is_local=True,
+        ask="first",
     ),
     Endpoint(
         method="GET",
@@ -127,6 +127,7 @@ TABLES_ENDPOINTS: Final = (
         payload_field="cells",
         about="The rows that held messages lack",
         handler=held_items.list_missing,
+        is_slow=True,
         request=requests.MissingRequest,
     ),
     Endpoint(
@@ -135,6 +136,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         about="The waiting deliveries and held items that a change alters",
         handler=aftermath.show_affected,
+        is_slow=True,
         request=requests.ChangeRequest,
     ),
     Endpoint(
@@ -143,6 +145,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         about="Updates the deliveries that wait for the targets of a changed table",
         handler=aftermath.update_affected,
+        is_slow=True,
         request=requests.ChangeAction,
     ),
     Endpoint(
@@ -151,6 +154,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         about="Replays the held items that a change alters",
         handler=aftermath.replay_affected,
+        is_slow=True,
         request=requests.ChangeAction,
     ),
     Endpoint(
@@ -159,6 +163,7 @@ TABLES_ENDPOINTS: Final = (
         role="admin",
         about="For workers and nodes: the use of rows",
         handler=views.count_uses,
+        is_slow=True,
         request=requests.UseRequest,
     ),
     Endpoint(
@@ -167,6 +172,7 @@ TABLES_ENDPOINTS: Final = (
         role="admin",
         about="For workers and nodes: exchanges the changes of tables",
         handler=exchange.answer_exchange,
+        is_slow=True,
         request=requests.ExchangeRequest,
         is_internal=True,
     ),

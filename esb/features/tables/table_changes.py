@@ -57,6 +57,7 @@ class TableConflict(EsbError):
     """The table, its file or its draft has changed meanwhile."""
 
     code = "C940"
+    admin_status = 409
 
 
 async def read_definition(bus: Bus, config: Config) -> bytes:

@@ -58,6 +58,7 @@ class OnHold(EsbError):
     """A legal hold stops the erasure."""
 
     code = "C810"
+    admin_status = 409
 
 
 class Plan(Struct, frozen=True):
