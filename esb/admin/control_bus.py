@@ -12,13 +12,13 @@ from esb.admin.messages.backlog import Backlog
 from esb.admin.messages.past_configs import LoadedConfig, PastConfigs
 from esb.admin.request_parsing import BusNotRunning, check_name
 from esb.admin.request_types import Unmasking
-from esb.admin.store import dead_letters, message_queries
-from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store import message_queries
 from esb.admin.store.route_figures import AcceptedCounter
 from esb.admin.store_access import StoreAccess, writable_access
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import Router
+from esb.engine.store.journal_chain import OperatorAction, log_action
 
 T = TypeVar("T")
 
@@ -96,7 +96,7 @@ class ControlBus:
 
     async def record_action(self, action: OperatorAction, object: str) -> None:
         """Writes the action of an operator to the journal."""
-        await self.access.commit(lambda transaction: dead_letters.log_action(transaction, action, object))
+        await self.access.commit(lambda transaction: log_action(transaction, action, object))
 
     def find_part(self, kind: type[T]) -> T | None:
         """A part of the bus; None where the bus is stopped or has no such part."""

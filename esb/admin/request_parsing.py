@@ -11,9 +11,9 @@ import msgspec
 
 from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, SelectingAll
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.message_queries import QUEUE_STATES, HeldQueue
 from esb.config.toml.diagnostics import suggest_word
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.message.scalar_format import read_moment
 

@@ -10,7 +10,8 @@ from typing import Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
-from esb.admin.store import dead_letter_queries, message_queries
+from esb.admin.store import dead_letter_queries
+from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 
 
 class TextRedactor(Protocol):
@@ -170,7 +171,7 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
     }  # fmt: skip
 
 
-def message_json(row: message_queries.MessageRow, redactor: TextRedactor) -> MessageJson:
+def message_json(row: MessageRow, redactor: TextRedactor) -> MessageJson:
     return {
         "id": row.uid, "route": row.route, "state": row.state, "reason": redactor.redact_text(row.reason),
         "made": row.made, "accepted": format_time(row.accepted_at),
@@ -179,7 +180,7 @@ def message_json(row: message_queries.MessageRow, redactor: TextRedactor) -> Mes
     }  # fmt: skip
 
 
-def delivery_json(row: message_queries.DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
+def delivery_json(row: DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
     return {
         "id": row.id, "message": row.uid, "route": row.route, "target": row.target, "state": row.state,
         "reason": redactor.redact_text(row.reason), "attempts": _count_attempts(row),
@@ -190,14 +191,14 @@ def delivery_json(row: message_queries.DeliveryRow, redactor: TextRedactor) -> D
     }  # fmt: skip
 
 
-def _count_attempts(row: message_queries.DeliveryRow) -> int:
+def _count_attempts(row: DeliveryRow) -> int:
     """The number of attempts. The stored number starts again after a release or a move, so that a delivered one counts
     its history."""
     last = row.attempt_rows[-1].n if row.attempt_rows else 0
     return max(row.attempts, last + 1) if row.state == "delivered" else row.attempts
 
 
-def attempt_json(item: message_queries.AttemptRow, redactor: TextRedactor) -> AttemptJson:
+def attempt_json(item: AttemptRow, redactor: TextRedactor) -> AttemptJson:
     return {
         "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code, "place": item.place,
         "ms": round(item.ms, 1), "node": item.node,

@@ -114,14 +114,14 @@ async def _open_config_at(today: Config, at: str | None) -> AsyncIterator[Config
         return
     from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
     from esb.admin.request_parsing import parse_time
-    from esb.admin.store.config_history import history
     from esb.admin.store_access import open_read_access
+    from esb.engine.store.config_changes import read_history
     from esb.engine.store.sqlite.locations import find_stores
 
     moment = parse_time(read_typed_time(at, today))
     with ExitStack() as stack:
         known = [stack.enter_context(open_read_access(data)) for data in find_stores(today.data_folder).values()]
-        changes = [(change, access) for access in known for change in await access.query(history, 1, moment)]
+        changes = [(change, access) for access in known for change in await access.query(read_history, 1, moment)]
         if not changes:
             raise ConfigUnavailable(f"no configuration was running here at {at}")
         change, access = max(changes, key=lambda item: item[0].at)

@@ -18,12 +18,12 @@ from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.journal_offline import log_offline
 from esb.admin.store_access import open_read_access, writable_access
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.model import Config
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations

@@ -35,6 +35,7 @@ from esb.config.tools.describe import describe_inputs
 from esb.engine import free_memory, gc_tuning
 from esb.engine.bus import Bus, open_bus
 from esb.engine.routing.spans import Tracer
+from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
@@ -267,7 +268,7 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
         return None
     for folder in find_stores(last_good[0].data_folder).values():
         with open_reader(folder) as reader:
-            history = reader.query(config_history.history, 1)  # empty in the store of a worker that is still starting
+            history = reader.query(read_history, 1)  # empty in the store of a worker that is still starting
             plans = reader.query(config_history.read_signers, last_good[0].stable_hash, config.stable_hash)
         was_running = bool(history) and history[0].plan.after == config.hash
         if was_running or any(len(keys) >= last_good[0].bus.approve for keys in plans.values()):

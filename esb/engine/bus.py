@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
-from esb.admin.store import config_history
 from esb.clock import Clock, SystemClock
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config
@@ -46,6 +45,7 @@ from esb.engine.slots import Setup, Slots
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.staged.topic_subscriptions import Subscriptions
+from esb.engine.store.config_changes import read_moved_targets
 from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
@@ -269,7 +269,7 @@ class Bus:
         await self.planners.store_config(self.config)
         await self.pauses.restore()
         await self.pauses.check_clock()
-        moved = await self.store.query(config_history.read_moved_targets)
+        moved = await self.store.query(read_moved_targets)
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
         await self.park_orphans()

@@ -8,13 +8,13 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from esb.admin.store import message_queries
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.engine.delivery.flow_control import BY_TIME, Pause, PauseStore
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
+from esb.engine.store.outbox.engine_queries import past_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
@@ -88,7 +88,7 @@ class Pauses:
     async def restore(self) -> None:
         """Applies the pauses of the configuration and of the last run. Call it before anything starts."""
         await self._pause_after_hang()
-        past = await self._store.query(message_queries.past_pauses)
+        past = await self._store.query(past_pauses)
         for lane in self._lanes.values():
             lane.flow.restore_pauses(past.get(lane.name, ()))
             if lane.spec.paused is not None:

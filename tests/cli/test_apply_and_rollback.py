@@ -13,8 +13,8 @@ from support.command_bus import CommandBus
 from support.ports import free_port
 from support.waiting import block_until
 
-from esb.admin.store.config_history import plan_hash
 from esb.config.loader import load
+from esb.engine.store.config_changes import plan_hash
 from esb.plugin.registry import load_plugins
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,7 @@ from support.waiting import block_until
 from esb.admin.changes.applying import promote
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import Replanner
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary import canary_control
 from esb.testing.harness import open_harness
 

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
-from esb.admin.store.config_history import plan_hash
 from esb.cli import esb
+from esb.engine.store.config_changes import plan_hash
 
 pytestmark = pytest.mark.slow
 

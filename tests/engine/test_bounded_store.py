@@ -16,13 +16,14 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import NotFound
 from esb.admin.store import config_history, dead_letters
-from esb.admin.store.config_history import Plan
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
 from esb.engine.ingress.source_runner import source_id_lifetimes
 from esb.engine.store import old_records, source_ids
+from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes
+from esb.engine.store.startup import count_crashes
 from esb.features.cluster.store import broker_sent, cluster_keys
 from esb.features.cluster.store.cluster_keys import ClusterKey
 from esb.features.drafts import queries as drafts
@@ -96,9 +97,9 @@ def write_side_records(transaction: Transaction, name: str) -> None:
     sent = [number for number, *_ in broker_sent.read_receipts(transaction.db)]
     broker_sent.add_receipts(transaction, [("other node", msgspec.msgpack.encode([]))], sent)
     cluster_keys.claim_keys(transaction, [ClusterKey("once:orders:", name, "node", b"", transaction.now + 7 * DAY)])
-    dead_letters.count_crashes(transaction, [], [("body", name)])
+    count_crashes(transaction, [], [("body", name)])
     for half in "ab":
-        config_history.save_plan(transaction, Plan("", name + half), OperatorAction(what=config_history.LOOKUP_CHANGE))
+        config_history.save_plan(transaction, Plan("", name + half), OperatorAction(what=LOOKUP_CHANGE))
 
 
 def edit_table(transaction: Transaction, name: str) -> None:

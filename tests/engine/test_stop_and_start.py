@@ -13,10 +13,10 @@ import pytest
 from msgspec.structs import replace
 from support.waiting import hang, pace, record_calls, until
 
-from esb.admin.store import dead_letters
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.delivery.flow_control import TokenBucket
+from esb.engine.store.startup import count_crashes
 from esb.errors import Busy
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import load_plugins
@@ -215,7 +215,7 @@ async def test_the_first_delivery_of_a_key_is_skipped_also_when_set_aside_withou
             await bus.send("orders", f'{{"k": "A", "n": {number}}}')
         await bus.settled()
         for _ in range(3 if why == "poison" else 0):
-            await bus.bus.store.write(lambda transaction: dead_letters.count_crashes(transaction, [1], []))
+            await bus.bus.store.write(lambda transaction: count_crashes(transaction, [1], []))
     http = 'http = "POST http://127.0.0.1:1/{body.n}"\nid_header = "I"'
     text = ORDERED if why == "poison" else ORDERED.replace('memory = "erp"', http)
     async with start(tmp_path, text, clock) as bus:

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from esb.admin.store import dead_letter_queries, dead_letters
 from esb.admin.store.dead_letter_queries import DeadLetter, DeadLetterBody, DeadLetterGroup, DeadLetterRecord, Selection
-from esb.admin.store.dead_letters import ActionResult, OperatorAction
+from esb.admin.store.dead_letters import ActionResult
 from esb.admin.store.message_queries import HeldQueue
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 

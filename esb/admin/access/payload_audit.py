@@ -9,8 +9,8 @@ from typing import Any, Final
 from esb.admin.access.refusal_journal import WriteAction
 from esb.admin.access.rights import Principal
 from esb.admin.endpoints import Endpoint
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import Clock
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, EsbError
 
 log = logging.getLogger("esb.admin")

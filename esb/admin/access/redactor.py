@@ -17,9 +17,6 @@ from esb.admin.access.opaque_bodies import has_named_fields, has_segments, is_op
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import Unmasking, Withholding
 from esb.admin.serializers import BodyJson, body_json, to_plain, with_media
-from esb.admin.store import dead_letters
-from esb.admin.store.dead_letters import OperatorAction
-from esb.admin.store.message_queries import Journey, journey
 from esb.admin.store_access import BEGINNING_BYTES, StoreAccess
 from esb.auth.auths import ApiKeyFile
 from esb.clock import SystemClock
@@ -28,6 +25,8 @@ from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.sections.part_keys import part_keys
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.routing.masked_text import may_have_renamed_values
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox.delivery_batches import BATCH_NOTE
 from esb.message.delivery_marks import without_variables
 from esb.message.masking import MAX_SEARCHED_BYTES, Mask, is_binary, is_packed, searchable_text, spellings_of
@@ -84,7 +83,7 @@ class Redactor:
         """Like `with_message`. It also knows the hidden values of the message that steps have made this one of."""
         row, redactor = stored.message, self
         is_made = may_have_renamed_values(row.made, self._config.routes.get(row.route))
-        root = await access.query(journey, stored.root) if is_made and stored.root and self.hidden_fields else None
+        root = await access.query(read_journey, stored.root) if is_made and stored.root and self.hidden_fields else None
         if root is not None and not self.unmasked:
             first = await access.read_shown(root.body, root.body_file, 0, self.searched_bytes)
             redactor = await self.with_message(Received.of(root, first))
@@ -338,5 +337,5 @@ async def open_redactor(config: Config, access: StoreAccess, request: Unmasking,
         keys = ApiKeyFile(spec, config.folder / Path(spec.value.removeprefix("file:")), SystemClock())
         actor = keys.caller({"x-api-key": request.get("key", "")})
     action = OperatorAction(what="unmask", actor=actor, why=reason)
-    await access.commit(lambda transaction: dead_letters.log_action(transaction, action, object))
+    await access.commit(lambda transaction: log_action(transaction, action, object))
     return Redactor(config, unmasked=True)

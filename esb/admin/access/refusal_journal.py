@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.clock import Clock
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.store import Store
 from esb.errors import EsbError, ScopeMissing
 

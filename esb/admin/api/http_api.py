@@ -58,11 +58,11 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import SystemClock
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.engine.bus import Bus
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.alerts.gauges import read_details
 from esb.features.cluster.cluster_query import SCOPE_HEADER, ClusterQuery

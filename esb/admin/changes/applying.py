@@ -16,8 +16,7 @@ from esb.admin.changes.risky_reload import list_risks
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
 from esb.admin.store import config_history
-from esb.admin.store.config_history import LOOKUP_CHANGE, Change, Plan, actual_plan, requested_plan
-from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.config.loader import load
 from esb.config.locations import (
     ConfigSnapshot,
@@ -36,6 +35,8 @@ from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.engine.bus import Bus
 from esb.engine.gc_tuning import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
+from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change, Plan, read_history
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
@@ -210,7 +211,7 @@ async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
 
 async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
     """The hash and the stored form of the configuration that a rollback to `name` goes to. Raises UnknownConfig."""
-    made = await bus.store.query(config_history.history, 10_000)
+    made = await bus.store.query(read_history, 10_000)
     wanted = config_history.find_config(made, name) if name else _previous_config(made, bus.config.hash)
     definition = None if wanted is None else await bus.store.definition(wanted)
     if wanted is None or definition is None:
@@ -369,10 +370,10 @@ async def begin(bus: Bus) -> None:
     await import_holds(bus)
     await import_history(bus)
     await import_drafts(bus)
-    made = await bus.store.query(config_history.history, 10_000)
+    made = await bus.store.query(read_history, 10_000)
     last = made[0].plan if made else Plan("", "")
     if made and last.after == bus.config.hash:
-        whole = next((item for item in made if item.what not in (LOOKUP_CHANGE, config_history.TABLE_CHANGE)), made[0])
+        whole = next((item for item in made if item.what not in (LOOKUP_CHANGE, TABLE_CHANGE)), made[0])
         set_approval_warning(bus, whole.plan, OperatorAction(what=whole.what, actor=whole.actor, why=whole.why))
     else:
         await save_change(

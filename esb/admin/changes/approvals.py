@@ -10,10 +10,10 @@ from functools import partial
 from msgspec import Struct, field
 
 from esb.admin.store import config_history
-from esb.admin.store.config_history import Plan
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.locations import FilesNotice
 from esb.engine.bus import Bus
+from esb.engine.store.config_changes import Plan
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 
 log = logging.getLogger("esb.config")

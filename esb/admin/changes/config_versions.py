@@ -17,13 +17,13 @@ from esb.admin.messages.next_steps import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import ApplyRequest, ApproveRequest, ChangeRequest, Limited, OutputsRequest, SwitchRequest
 from esb.admin.serializers import TargetWaiting, WithNext, format_time
-from esb.admin.store import config_history, dead_letter_queries, outdated_deliveries, replay
-from esb.admin.store.config_history import Plan
-from esb.admin.store.message_queries import DeliveryRow
+from esb.admin.store import dead_letter_queries, outdated_deliveries, replay
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_targets
 from esb.engine.bus import Bus
+from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox import engine_queries
 
 
@@ -65,7 +65,7 @@ class Approved(WithNext):
 
 async def list_versions(control: ControlBus, request: Limited) -> History:
     """Every change of the configuration, the newest first."""
-    changes = await control.query(config_history.history, parse_limit(request, 100))
+    changes = await control.query(read_history, parse_limit(request, 100))
     return {
         "running": control.config.hash if control.bus is not None else None,
         "changes": [

@@ -22,11 +22,11 @@ from esb.admin.request_parsing import check_name, format_cursor, parse_action, p
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import outdated_deliveries, replay
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.outdated_deliveries import Candidate
 from esb.config.tools.affected_routes import routes_reaching
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import Pause
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.restored_copy import RESTORE_ACTOR
 from esb.features.replay.replay_planning import Planning, try_items

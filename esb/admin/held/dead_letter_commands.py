@@ -50,14 +50,16 @@ from esb.admin.serializers import (
     delivery_json,
     group_json,
 )
-from esb.admin.store import dead_letter_queries, dead_letters, message_queries, replay, waive
+from esb.admin.store import dead_letter_queries, dead_letters, replay, waive
 from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
-from esb.admin.store.dead_letters import ActionResult, OperatorAction
+from esb.admin.store.dead_letters import ActionResult
 from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store.replay import EncodedOutput, Output
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.transaction import Transaction
 
@@ -190,7 +192,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
 async def _select_delivered(control: ControlBus, selection: Selection) -> Sequence[int]:
     """The rows of delivered items in the selection. Of several replays only the newest counts: one replay is one
     more delivery."""
-    rows = await control.query(message_queries.deliveries, state="delivered", target=selection.target, limit=MAX_ROWS)
+    rows = await control.query(list_deliveries, state="delivered", target=selection.target, limit=MAX_ROWS)
     newest: dict[tuple[str, str], int] = {}
     for row in rows:
         if _matches(selection, row):
@@ -362,7 +364,7 @@ def _apply_change(
     return change(transaction, numbers, action)
 
 
-def _matches(selection: Selection, row: message_queries.DeliveryRow) -> bool:
+def _matches(selection: Selection, row: DeliveryRow) -> bool:
     """Whether a delivery that needs no attention belongs to the selection."""
     if selection.ids and row.id not in selection.ids and row.uid not in selection.ids:
         return False

@@ -19,6 +19,7 @@ from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.staged.store.aggregates import read_open_groups
+from esb.engine.store.journeys import DeliveryRow, MessageRow
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.records import StoredPause, is_slip
 
@@ -126,7 +127,7 @@ class Backlog:
         return None if item.next_due is None else format_time(max(item.next_due, self._now))
 
     async def describe_delivery(
-        self, row: message_queries.DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
+        self, row: DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
     ) -> WaitingDelivery:
         """A delivery with the reason why it waits."""
         ahead, spec = None, self._config.targets.get(row.target)
@@ -148,14 +149,14 @@ class Backlog:
     def _removed_halt(self, target: str) -> Halt | None:
         return None if target in self._config.targets else Halt("gone", "")
 
-    def _is_in_progress(self, row: message_queries.DeliveryRow) -> bool:
+    def _is_in_progress(self, row: DeliveryRow) -> bool:
         """Whether this node is delivering it at this moment: a delivery of its own, or one that came by the broker."""
         inflight = None if self._bus is None else self._bus.store.inflight
         return inflight is not None and (
             inflight.is_inflight("delivery", row.row) or inflight.is_inflight("claim", row.id)
         )
 
-    def message_wait(self, row: message_queries.MessageRow) -> WaitJson | None:
+    def message_wait(self, row: MessageRow) -> WaitJson | None:
         """The wait reason of a message whose deliveries are not all planned yet; None for any other message."""
         if not row.stage:
             return None

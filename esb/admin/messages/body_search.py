@@ -12,8 +12,8 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.access.redactor import Received, Redactor
-from esb.admin.store.message_queries import MessageRow
 from esb.admin.store.message_search import MessageTexts
+from esb.engine.store.journeys import MessageRow
 from esb.engine.store.outbox.file_names import fold_text
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import BodyDamaged, StoreError

@@ -10,7 +10,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name
 from esb.admin.request_types import InjectRequest
 from esb.admin.serializers import BodyJson, WithNext, body_json
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.interfaces import Incoming
 
 

@@ -16,12 +16,12 @@ from esb.admin.request_parsing import Forbidden, NotFound, parse_only_routes, pa
 from esb.admin.request_types import ExplainRequest, TraceRequest
 from esb.admin.serializers import AttemptJson, WithNext, format_time, to_plain
 from esb.admin.store import message_queries
-from esb.admin.store.message_queries import Journey
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
 from esb.engine.routing.content_router import CaseDecision
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.topic_subscriptions import event_source_id
+from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
 from esb.features.cluster.nodes.key_routing import forwarded_ids
 from esb.message.ids import uid_of_source_id
@@ -79,9 +79,7 @@ async def _resolve_ids(control: ControlBus, request: TraceRequest) -> list[str]:
     name = request["id"]
     uids = dict.fromkeys([name, *forwarded_ids(name[:36], control.config.targets)])
     uids_here = [
-        item.message.uid
-        for uid in uids
-        if (item := await control.access.query(message_queries.journey, uid)) is not None
+        item.message.uid for uid in uids if (item := await control.access.query(read_journey, uid)) is not None
     ]
     if uids_here:
         return uids_here
@@ -110,7 +108,7 @@ async def _collect_origins(control: ControlBus, show: ShowMessage, message: Mess
 async def _source_event(control: ControlBus, message: MessageDetails) -> str | None:
     """The event that a subscriber's message was made from, where this node has it."""
     uid = message["source"].get("event") if "topic" in message["source"] and message["made"] == "source" else None
-    return None if uid is None or await control.access.query(message_queries.journey, uid) is None else str(uid)
+    return None if uid is None or await control.access.query(read_journey, uid) is None else str(uid)
 
 
 async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
@@ -120,7 +118,7 @@ async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
         standing = await control.access.query(topic_events.read_subscription, source.name)
         for round in range(0 if standing is None else standing.round + 1):
             uid = uid_of_source_id(route.name, event_source_id(str(source.name), round, event))
-            uids += [] if await control.access.query(message_queries.journey, uid) is None else [uid]
+            uids += [] if await control.access.query(read_journey, uid) is None else [uid]
     return uids
 
 

@@ -24,7 +24,7 @@ from esb.admin.serializers import (
     with_whole_size,
 )
 from esb.admin.store import message_queries
-from esb.admin.store.message_queries import MessageRow
+from esb.engine.store.journeys import Journey, MessageRow
 from esb.engine.store.outbox import sent_records
 from esb.engine.store.records import MessageState
 
@@ -107,7 +107,7 @@ async def show_message(control: ControlBus, request: MessageRequest) -> MessageD
 
 
 async def describe_message(
-    control: ControlBus, journey: message_queries.Journey, redactor: Redactor, cut: int | None, *, with_body: bool
+    control: ControlBus, journey: Journey, redactor: Redactor, cut: int | None, *, with_body: bool
 ) -> MessageDetails | MessageWithBody:
     """A message with all its deliveries. Bodies are cut after `cut` characters."""
     halts = await control.backlog.read_halts()
@@ -145,7 +145,7 @@ async def describe_message(
     return whole
 
 
-async def _list_edits(control: ControlBus, journey: message_queries.Journey) -> list[MessageEdit]:
+async def _list_edits(control: ControlBus, journey: Journey) -> list[MessageEdit]:
     """The edits, updates and replays of the message and of its deliveries, the oldest first."""
     if journey.edited is None and not any(row.edited for row in journey.deliveries):
         return []  # the journal has no index

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
-from esb.admin.store.message_queries import Journey
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules
+from esb.engine.store.journeys import Journey
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NO_CASE
 

@@ -18,9 +18,6 @@ from msgspec.structs import replace
 from esb.admin.changes.applying import load_config
 from esb.admin.dry_run.replan import Replanner, load_definition, open_replanner
 from esb.admin.request_parsing import NotFound
-from esb.admin.store import message_queries
-from esb.admin.store.config_history import history
-from esb.admin.store.message_queries import Journey
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
 from esb.config.loader import load
@@ -30,6 +27,8 @@ from esb.config.sections.expressions import build_environment
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import CaseDecision, Router
 from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.store.config_changes import read_history
+from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry, load_plugins
@@ -81,14 +80,14 @@ class PastConfigs(Struct, frozen=True):
 
     async def read_journey(self, uid: str) -> Journey:
         """The rows of a message, by its id or the id of a delivery. Raises NotFound."""
-        journey: Journey | None = await self.access.query(message_queries.journey, uid)
+        journey: Journey | None = await self.access.query(read_journey, uid)
         if journey is None:
             raise NotFound(f"there is no message {uid!r:.60}")
         return journey
 
     async def hash_at(self, moment: float) -> str:
         """The hash of the configuration that ran at a time. Raises ConfigUnavailable."""
-        changes = await self.access.query(history, 1, moment)
+        changes = await self.access.query(read_history, 1, moment)
         if not changes:
             raise ConfigUnavailable(
                 f"no configuration was running here at {datetime.fromtimestamp(moment, UTC):%Y-%m-%d %H:%M:%S%z}"

@@ -18,8 +18,8 @@ from esb.admin.request_parsing import BadRequest, Forbidden, check_name, parse_l
 from esb.admin.request_types import SearchRequest
 from esb.admin.serializers import MessageJson, message_json
 from esb.admin.store import message_search
-from esb.admin.store.message_queries import MessageRow
 from esb.admin.store.message_search import MessageTexts, Position, Search
+from esb.engine.store.journeys import MessageRow
 from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.records import MessageState
 

@@ -13,7 +13,8 @@ from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import SendAgainRequest
 from esb.admin.serializers import WithNext
 from esb.admin.store import message_queries, send_again
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
 from esb.features.replay import replay_runs
 from esb.features.replay.endpoints import TargetHalt, TrialDetails, describe_trial
 from esb.features.replay.replay_job import read_halts
@@ -62,7 +63,7 @@ async def _select(control: ControlBus, name: str) -> Selected:
         return Selected(row)
     if (row := await control.query(send_again.find_dropped, name)) is not None:
         return Selected(row, is_message=True)
-    if await control.query(message_queries.journey, name) is None:
+    if await control.query(read_journey, name) is None:
         raise NotFound(f"there is no delivery or message {name!r:.80}")
     raise BadRequest(
         "this needs a delivered delivery, or a message that its route has dropped: one that has its body, is no "

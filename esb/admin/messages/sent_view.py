@@ -6,9 +6,9 @@ from typing import NotRequired, TypedDict
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.serializers import BodyJson, format_time, with_whole_size
-from esb.admin.store.message_queries import DeliveryRow
 from esb.admin.store_access import StoreAccess
 from esb.engine.delivery.sent_record import MAX_ANSWER_BYTES
+from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox.sent_records import StoredSent
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite import body_table

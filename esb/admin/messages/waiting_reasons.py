@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from esb.admin.messages.next_steps import delivery_next_step
 from esb.admin.serializers import format_time, to_text
-from esb.admin.store.message_queries import AttemptRow, DeliveryRow
 from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.delivery.flow_control import is_rejection_pause
+from esb.engine.store.journeys import AttemptRow, DeliveryRow
 from esb.engine.store.records import is_slip
 from esb.features.cluster.rabbitmq.wire_format import MAX_FRAME_BYTES
 from esb.features.cluster.store.cluster_keys import KEY_PENDING

@@ -12,7 +12,7 @@ from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 
 
 class ActionJson(TypedDict):

@@ -15,6 +15,7 @@ from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, waiting_queries
 from esb.config.model import RouteSpec
 from esb.engine.ingress.source_runner import SourceState
+from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.outbox import engine_queries, repairs
 from esb.features.cluster.cluster_status import polling_nodes
 from esb.message.masking import mask
@@ -67,7 +68,7 @@ class StoredFigures(Struct, frozen=True):
     targets: Mapping[str, message_queries.TargetFigures]
     routes: Mapping[str, message_queries.RouteFigures]
     pauses: Mapping[tuple[str, str], str]
-    retries: Mapping[str, tuple[int, message_queries.AttemptRow | None]]
+    retries: Mapping[str, tuple[int, AttemptRow | None]]
     halts: Mapping[str, Halt]
 
 

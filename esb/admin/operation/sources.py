@@ -13,10 +13,11 @@ from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
-from esb.admin.store import dead_letters, source_resets
+from esb.admin.store import source_resets
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
 from esb.engine.ingress.source_runner import sources_of
+from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
@@ -85,7 +86,7 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
     action = parse_action(request, "reset")
 
     def save(transaction: Transaction) -> None:
-        dead_letters.log_action(transaction, action, f"source {name} to {position}")
+        log_action(transaction, action, f"source {name} to {position}")
         source_resets.save_reset(transaction, f"route.{name}", reset)
 
     await control.access.commit(save)

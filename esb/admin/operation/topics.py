@@ -9,10 +9,10 @@ from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
-from esb.admin.store import dead_letters
 from esb.config.model import TopicSpec
 from esb.config.sections.topics import local_subscriptions, publications
 from esb.engine.staged.store import topic_events
+from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 
 
@@ -61,7 +61,7 @@ async def replay_subscription(control: ControlBus, request: ReplayEventsRequest)
     action = parse_action(request, "replay")
 
     def rewind(transaction: Transaction) -> int:
-        dead_letters.log_action(transaction, action, f"subscription {name} since {since}")
+        log_action(transaction, action, f"subscription {name} since {since}")
         return topic_events.rewind(transaction, name, start)
 
     count = await control.access.commit(rewind)

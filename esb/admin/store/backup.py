@@ -11,13 +11,18 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from esb.config.durable_write import as_disk_error, fsync_folder
+from esb.config.durable_write import fsync_folder
 from esb.engine.store import restored_copy
 from esb.engine.store.outbox import accounting
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only, find_store_cipher
+from esb.engine.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    connect_read_only,
+    disk_errors,
+    find_store_cipher,
+)
 from esb.errors import BodyDamaged, StoreCorrupt, StoreError
 
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"
@@ -85,17 +90,6 @@ def restore(place: Path, folder: Path, at: float) -> Restored:
         partial_file.rename(folder / DATABASE_NAME)
         fsync_folder(folder)
     return restored
-
-
-@contextmanager
-def disk_errors(place: Path) -> Iterator[None]:
-    """Turns errors of SQLite and of the file system into StoreError."""
-    try:
-        yield
-    except sqlite3.Error as error:
-        raise as_store_error(error, place) from error
-    except OSError as error:
-        raise as_disk_error(error, error.filename or str(place)) from error
 
 
 @contextmanager

@@ -3,48 +3,22 @@ actions."""
 
 from __future__ import annotations
 
-import hashlib
 import sqlite3
 from collections.abc import Mapping, Sequence
-from math import inf
-from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.config.model import Config
-from esb.engine.store.journal_chain import append_record
+from esb.engine.store.config_changes import (
+    MOVED_TARGETS,
+    Change,
+    Plan,
+    read_history,
+)
+from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
-
-LOOKUP_CHANGE: Final = "lookup"
-"""The kind of a change where only rows of a lookup database differ."""
-TABLE_CHANGE: Final = "table"
-"""The kind of a change where an editor has changed one table."""
-
-
-def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
-    """SHA-256 (hex) over the hashes of the running and the wanted configuration, and the moves of deliveries from
-    removed targets. It differs as soon as one of them does."""
-    digest = hashlib.sha256(f"esb plan 1\0{running}\0{wanted}\0".encode())
-    for target, instead in sorted(moved.items()):
-        digest.update(f"{target}\0{instead}\0".encode())
-    return digest.hexdigest()
-
-
-class Plan(Struct, frozen=True):
-    """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
-    removed targets go. `name` is the hash that operators see, if it differs."""
-
-    before: str
-    after: str
-    moved: Mapping[str, str] = {}
-    name: str = ""
-
-    @property
-    def hash(self) -> str:
-        return plan_hash(self.before, self.after, self.moved)
 
 
 def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
@@ -56,17 +30,6 @@ def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
     """The plan as it is carried out."""
     return Plan(running.hash, wanted.hash, dict(moved), requested_plan(running, wanted, moved).hash)
-
-
-class Change(Struct, frozen=True, kw_only=True):
-    """A change that was made. `what` is "start", "apply", "rollback", "reload", "lookup" where only rows of a lookup
-    database differ, "promote", or "break-glass" for an apply without the signatures that it needed."""
-
-    at: float
-    actor: str
-    what: str
-    why: str
-    plan: Plan
 
 
 _SIGNED = """SELECT d.hash, a.actor, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
@@ -81,9 +44,6 @@ WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at > ? ORDER BY a.row
 _LAST = """SELECT at, what, object FROM action WHERE object LIKE 'plan %' AND what != 'approve'
 ORDER BY rowid DESC LIMIT 1"""
 _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
-_MOVED_TARGETS = ("table", "moved")
-_READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
-WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at <= ? ORDER BY a.rowid DESC LIMIT ?"""
 
 
 def save_plan(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
@@ -96,7 +56,7 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
     """Saves a change to another configuration. `moved` is where deliveries for removed targets go, by all changes so
     far."""
     save_plan(transaction, plan, act)
-    cursor_table.save(transaction.db, *_MOVED_TARGETS, msgspec.msgpack.encode(moved))
+    cursor_table.save(transaction.db, *MOVED_TARGETS, msgspec.msgpack.encode(moved))
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:
@@ -107,14 +67,6 @@ def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, s
         if (plan.before, plan.after) == (before, after):
             found.setdefault(name, set()).add(actor)
     return found
-
-
-def history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[Change]:
-    """The changes up to a time, the newest first."""
-    return [
-        Change(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=Plan))
-        for at, actor, what, why, body in db.execute(_READ, (until, limit))
-    ]
 
 
 def find_config(changes: Sequence[Change], name: str) -> str | None:
@@ -151,7 +103,7 @@ def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecor
     actions = db.execute(_CHANGES_SINCE, known[:1]).fetchall()
     while actions and (actions[0][2], actions[0][3]) == known[1:]:
         del actions[0]
-    plans = [item.plan for item in history(db, len(actions))] if actions else []
+    plans = [item.plan for item in read_history(db, len(actions))] if actions else []
     names = {name for plan in plans for name in (plan.hash, plan.before, plan.after)}
     rows = [db.execute(_DEFINED, (name,)).fetchone() for name in names]
     return ChangeRecords(actions, [row for row in rows if row is not None])
@@ -173,13 +125,7 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
             append_record(transaction, *action)
 
 
-def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:
-    """Where deliveries for removed targets go."""
-    found = cursor_table.read(db, *_MOVED_TARGETS)
-    return {} if found is None else msgspec.msgpack.decode(found, type=dict[str, str])
-
-
 def find_applied(db: sqlite3.Connection, plan: str) -> str | None:
     """The hash of the configuration that a plan applied, by at least eight letters of the plan's name."""
-    changes = history(db, 10_000) if len(plan) >= 8 else ()
+    changes = read_history(db, 10_000) if len(plan) >= 8 else ()
     return next((item.plan.after for item in changes if (item.plan.name or item.plan.hash).startswith(plan)), None)

@@ -9,23 +9,20 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb.admin.store.message_queries import (
-    IN_ROUTES,
-    MESSAGE,
-    QUEUE_STATES,
-    AttemptRow,
-    HeldQueue,
-    Journey,
-    attempts,
-    delivery_id,
-    find_delivery,
-    journey,
-    list_routes,
-    message_row,
-)
+from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldQueue, find_delivery
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.journeys import (
+    MESSAGE,
+    AttemptRow,
+    Journey,
+    delivery_id,
+    list_routes,
+    message_row,
+    read_attempts,
+    read_journey,
+)
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
 
@@ -378,7 +375,7 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
     item = read_dead_letter(db, name)
     if item is None:
         return None
-    whole = journey(db, item.uid)
+    whole = read_journey(db, item.uid)
     assert whole is not None
     if item.kind == "delivery":
         query = "SELECT d.body, d.edited, d.params FROM delivery d WHERE d.id = ?"
@@ -387,7 +384,7 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
     sent, edited, packed = db.execute(query, (item.row,)).fetchone()
     params = read_params(packed)
     trace = unpack_values(whole.trace or None)
-    tries = attempts(db, item.row) if item.kind == "delivery" else ()
+    tries = read_attempts(db, item.row) if item.kind == "delivery" else ()
     errors = tuple(trace.get("errors", ()))
     last = tries[-1] if tries else None
     return DeadLetterRecord(

@@ -6,13 +6,13 @@ Functions of one transaction. Each writes the log of actions, and a reopened mes
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from msgspec import Struct
 
-from esb.admin.store.message_queries import delivery_id
 from esb.engine.staged.store.continuation import plan_again
-from esb.engine.store.journal_chain import append_record
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import lifecycle, ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import (
@@ -22,11 +22,9 @@ from esb.engine.store.outbox.rows import (
     Draft,
     Row,
     add_body,
-    fingerprint,
 )
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, NewBody
-from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import StoreError
 
 IMMEDIATE_DELIVERIES = 500
@@ -34,32 +32,14 @@ IMMEDIATE_DELIVERIES = 500
 DELIVERIES_PER_S = 100.0
 """Deliveries a second after the first ones."""
 
-NO_TARGET = "no-target: the configuration had no target with this name"
-_POISONED = "poison: the process died {n} times during the delivery"
-
 _FOUND = """SELECT d.message, d.state, d.target, d.order_key, d.line, d.size, d.expires, m.accepted_at, d.nr, d.body,
 d.edited, d.params, m.uid, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _AGAIN = f"""UPDATE delivery SET state = 'due', due = ?, seq = ?, line = ?, attempts = 0, crashes = 0, error = '',
 note = '{RELEASED_NOTE}', fingerprint = NULL, ended_at = NULL, since = ?, expires = ? WHERE id = ?"""
-_COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, note = '' WHERE id = ? AND state = 'due'
-RETURNING id, crashes, batch, target"""
-_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ? WHERE +state = 'due' AND id IN (
-SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
-AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?)"""
 _NAMED = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited)
 UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, edited) LIMIT 1"""
 _ROUND = """INSERT INTO delivery (id, message, target, nr, round, state, due, order_key, seq, line, body, edited, size,
 params, since) VALUES (?, ?, ?, ?, ?, 'due', ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
-
-
-class OperatorAction(Struct, frozen=True, kw_only=True):
-    """An action with its actor and its reason. `ahead` is the number of items that the same action has changed before:
-    the due times go on from there."""
-
-    what: str
-    actor: str = ""
-    why: str = ""
-    ahead: int = 0
 
 
 class ActionResult(Struct, frozen=True):
@@ -78,11 +58,6 @@ def _paced_due(now: float, place: int) -> float:
     """The due time of the n-th delivery of one action: a hundred thousand released deliveries must not
     delay new ones."""
     return now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
-
-
-def log_action(transaction: Transaction, act: OperatorAction, thing: str) -> None:
-    """Writes an entry into the log of actions."""
-    append_record(transaction, transaction.now, act.actor, act.what, thing, act.why)
 
 
 def _delivery_id(found: Row) -> str:
@@ -292,42 +267,3 @@ def retry_now(
     )
     log_action(transaction, act, f"target {target}")
     return rows.rowcount
-
-
-def park_without_target(transaction: Transaction, target: str, limit: int) -> int:
-    """Parks the rows of a target that no longer exists; returns how many, `limit` at most."""
-    cells = "state = 'parked', due = NULL, error = ?, fingerprint = ?"
-    given = (NO_TARGET, fingerprint(NO_TARGET), target, limit)
-    found = transaction.db.execute(
-        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"
-        " AND due IS NOT NULL LIMIT ?)",
-        given,
-    )
-    followers = transaction.db.execute(
-        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND line IS NOT NULL"
-        " AND state = 'due' LIMIT ?)",
-        given,
-    )
-    return found.rowcount + followers.rowcount
-
-
-def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: Iterable[tuple[str, str]]) -> int:
-    """Counts a crash for everything that was in progress when the process died; returns how many deliveries are parked
-    for it now. A batch is parked whole, also when its members have different counts: the rest would get another id."""
-    counted = [row for number in deliveries for row in transaction.db.execute(_COUNT_CRASH, (number,)).fetchall()]
-    parked = 0
-    for number, crashes, batch, target in counted:
-        if crashes >= MAX_CRASHES:
-            reason = _POISONED.format(n=crashes)
-            parked += transaction.db.execute(_PARK, (reason, fingerprint(reason), number, batch, target)).rowcount
-    transaction.db.executemany(
-        "INSERT INTO crash (kind, key, n, at) VALUES (?, ?, 1, ?)"
-        " ON CONFLICT (kind, key) DO UPDATE SET n = n + 1, at = excluded.at",
-        [(kind, key, transaction.now) for kind, key in others],
-    )
-    return parked
-
-
-def forget_crashes(transaction: Transaction, kind: str, key: str) -> None:
-    """Deletes the crash count of one thing."""
-    transaction.db.execute("DELETE FROM crash WHERE kind = ? AND key = ?", (kind, key))

@@ -8,10 +8,9 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import SealingConnection, connection_class
-from esb.engine.store.journal_chain import is_chained
+from esb.engine.store.journal_chain import OperatorAction, is_chained, log_action
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import migrations

@@ -7,10 +7,10 @@ import sqlite3
 import unicodedata
 from collections.abc import Iterator, Sequence
 
-from esb.admin.store.message_queries import MESSAGE, MessageRow, message_row
 from esb.engine.store.encryption.columns import fold_key
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.encryption.statements import any_form
+from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
 from esb.engine.store.outbox.file_names import fold_text
 from esb.message.cipher import GROUP_END
 

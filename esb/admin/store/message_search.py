@@ -14,9 +14,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.admin.store.message_queries import IN_ROUTES, MESSAGE, MessageRow, list_routes, message_row
+from esb.admin.store.message_queries import IN_ROUTES
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import any_form, folded_if_sealed, opened
+from esb.engine.store.journeys import MESSAGE, MessageRow, list_routes, message_row
 from esb.engine.store.outbox.file_names import fold_text
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table

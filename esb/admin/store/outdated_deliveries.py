@@ -9,10 +9,11 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
-from esb.admin.store.message_queries import delivery_id, find_delivery, last_action_times
+from esb.admin.store.message_queries import find_delivery, last_action_times
 from esb.admin.store.replay import UNSENT, EncodedOutput
 from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.outbox.transaction import Transaction

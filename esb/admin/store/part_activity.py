@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
-from esb.admin.store.message_queries import AttemptRow, delivery_id
+from esb.engine.store.journeys import AttemptRow, delivery_id
 from esb.engine.store.outbox.rows import unpack_values
 
 SEARCHED_ATTEMPTS: Final = 5000

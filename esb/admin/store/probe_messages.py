@@ -6,9 +6,9 @@ import sqlite3
 
 from msgspec import Struct
 
-from esb.admin.store import message_queries
-from esb.admin.store.dead_letters import ActionResult, OperatorAction, discard_deliveries, discard_messages
-from esb.admin.store.message_queries import DeliveryRow
+from esb.admin.store.dead_letters import ActionResult, discard_deliveries, discard_messages
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
@@ -36,9 +36,7 @@ class ProbeFamily(Struct, frozen=True, kw_only=True):
 def read_family(db: sqlite3.Connection, uid: str) -> ProbeFamily:
     """Everything that was made of a message so far."""
     messages = db.execute(_FAMILY, (uid,)).fetchall()
-    rows = [
-        row for number, *_ in messages for row in message_queries.deliveries(db, message=number, with_attempts=True)
-    ]
+    rows = [row for number, *_ in messages for row in list_deliveries(db, message=number, with_attempts=True)]
     return ProbeFamily(
         staged=any(stage for _, _, stage in messages),
         held=tuple(number for number, state, _ in messages if state in HELD_STATES),

@@ -13,9 +13,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction, log_action, release_deliveries, resend
-from esb.admin.store.message_queries import DeliveryRow, deliveries, delivery_id, find_delivery, list_routes
+from esb.admin.store.dead_letters import release_deliveries, resend
+from esb.admin.store.message_queries import find_delivery
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import DeliveryRow, delivery_id, list_deliveries, list_routes
 from esb.engine.store.outbox import lifecycle, ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.engine_queries import stored_messages
@@ -107,7 +109,7 @@ def read_unsent(db: sqlite3.Connection, target: str, limit: int) -> Sequence[int
 def read_deliveries(db: sqlite3.Connection, names: Iterable[str]) -> list[DeliveryRow]:
     """The rows of these deliveries; unknown ids are left out."""
     numbers = [number for name in names if (number := find_delivery(db, name)) is not None]
-    return [found for number in numbers for found in deliveries(db, after=number - 1, limit=1)]
+    return [found for number in numbers for found in list_deliveries(db, after=number - 1, limit=1)]
 
 
 def resend_outputs(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.admin.store.replay import Output, resend_outputs
 from esb.engine.staged.store.continuation import plan_again
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.replay.replay_runs import is_unchanged
 

@@ -7,7 +7,17 @@ import sqlite3
 from collections.abc import Sequence
 
 from esb.admin.store import message_queries
-from esb.admin.store.message_queries import AttemptRow, DeliveryRow, MessageRow, delivery_id
+from esb.engine.store.journeys import (
+    MESSAGE,
+    AttemptRow,
+    DeliveryRow,
+    MessageRow,
+    delivery_id,
+    list_deliveries,
+    list_routes,
+    message_row,
+    read_attempts,
+)
 from esb.engine.store.outbox import ordering
 
 
@@ -23,7 +33,7 @@ def open_deliveries(
     found = [
         row
         for state in ("due", "forwarded")
-        for row in message_queries.deliveries(
+        for row in list_deliveries(
             db, state=state, target=target, route=route, routes=routes, limit=limit, with_attempts=True
         )
     ]
@@ -36,9 +46,9 @@ def unplanned_messages(
     """Messages that have no deliveries yet, or not all, the oldest first."""
     terms = "m.stage <> '' AND m.route = coalesce(:route, m.route)"
     terms += "" if routes is None else f" AND {message_queries.IN_ROUTES}"
-    given = {"route": route, "routes": message_queries.list_routes(routes), "limit": limit}
-    rows = db.execute(f"{message_queries.MESSAGE} WHERE {terms} ORDER BY m.id LIMIT :limit", given)
-    return [message_queries.message_row(row) for row in rows.fetchall()]
+    given = {"route": route, "routes": list_routes(routes), "limit": limit}
+    rows = db.execute(f"{MESSAGE} WHERE {terms} ORDER BY m.id LIMIT :limit", given)
+    return [message_row(row) for row in rows.fetchall()]
 
 
 def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, str] | None:
@@ -59,6 +69,5 @@ def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]
         " WHERE state = 'due' AND attempts > 0 AND target = r.target) FROM retrying r WHERE n > 0"
     )
     return {
-        target: (count, next(iter(message_queries.attempts(db, newest)[::-1]), None))
-        for target, count, newest in rows.fetchall()
+        target: (count, next(iter(read_attempts(db, newest)[::-1]), None)) for target, count, newest in rows.fetchall()
     }

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from esb.admin.store.dead_letters import ActionResult, OperatorAction, release_messages
+from esb.admin.store.dead_letters import ActionResult, release_messages
 from esb.config.contracts.waivers import WAIVED_KEY, broken_rules
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 

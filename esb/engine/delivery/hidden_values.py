@@ -9,11 +9,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from esb.admin.store.message_queries import Journey, journey
 from esb.engine.routing.compiled_route import CompiledStep, all_steps
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
+from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, StoreError, Unavailable
@@ -109,7 +109,7 @@ def _unwrap(step: CompiledStep, body: bytes) -> bytes:
 
 def _read_searchable(db: sqlite3.Connection, uids: set[str]) -> list[Journey]:
     """Leaves out a message of another node, one that is not saved yet, and one whose body is pruned or too large."""
-    found = [item for uid in uids if (item := journey(db, uid)) is not None]
+    found = [item for uid in uids if (item := read_journey(db, uid)) is not None]
     return [
         item for item in found if (item.body is not None or item.body_file) and item.message.size <= MAX_SEARCHED_BYTES
     ]

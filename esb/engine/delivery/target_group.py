@@ -10,7 +10,6 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store import message_queries
 from esb.config.policies.retry import Disposition, ErrorClass, Failure, History, RetryAt
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
@@ -18,6 +17,7 @@ from esb.engine.delivery.failure_policy import LaneSettings, TargetFailurePolicy
 from esb.engine.delivery.flow_control import FlowControl, Spans, intersection, total_seconds
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.sender import NotAttempted
+from esb.engine.store.journeys import read_attempts
 from esb.engine.store.records import AttemptRecord, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DeliveryError, MaybeSent
@@ -129,7 +129,7 @@ class TargetGroup:
         delivery although that member is unknown. Raises NeedsAttention when an operator has to decide."""
         if row.maybe_received:
             raise NeedsAttention("outcome unknown: another node may have sent it to a member")
-        attempts = await self._store.query(message_queries.attempts, row.row)
+        attempts = await self._store.query(read_attempts, row.row)
         holders = {name for name in names if self._store.count_crashes("member", _inflight_name(row, name))}
         if attempts and (attempts[-1].kind == "unknown" or "held" in attempts[-1].params):
             holders.add(attempts[-1].place.removeprefix("target."))

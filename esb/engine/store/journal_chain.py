@@ -145,3 +145,18 @@ def chain_older_records(db: sqlite3.Connection) -> None:
             links.append((link.number, salt, digest, link.hash, last_row))
         db.executemany("UPDATE action SET number = ?, salt = ?, digest = ?, hash = ? WHERE rowid = ?", links)
     _save_head(db, link)
+
+
+class OperatorAction(Struct, frozen=True, kw_only=True):
+    """An action with its actor and its reason. `ahead` is the number of items that the same action has changed before:
+    the due times go on from there."""
+
+    what: str
+    actor: str = ""
+    why: str = ""
+    ahead: int = 0
+
+
+def log_action(transaction: Transaction, act: OperatorAction, thing: str) -> None:
+    """Writes an entry into the log of actions."""
+    append_record(transaction, transaction.now, act.actor, act.what, thing, act.why)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Final
 
-from esb.admin.store.config_history import LOOKUP_CHANGE, TABLE_CHANGE, history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, read_history
 from esb.engine.store.outbox.transaction import Transaction
 
 MAX_CHANGES: Final = 200_000
@@ -32,7 +32,7 @@ def find_outdated(db: sqlite3.Connection) -> list[str]:
     stored = {name for (name,) in db.execute("SELECT hash FROM definition WHERE kind = 'table'")}
     if len(stored) <= RETAINED_CHANGES:
         return []
-    changes = history(db, MAX_CHANGES)
+    changes = read_history(db, MAX_CHANGES)
     requested = [item for item in changes if item.what != LOOKUP_CHANGE]
     edits = [item for item in requested[:RETAINED_CHANGES] if item.what == TABLE_CHANGE]
     retained = [*changes[:RETAINED_CHANGES], *edits]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from esb.admin.store.config_history import LOOKUP_CHANGE
+from esb.engine.store.config_changes import LOOKUP_CHANGE
 from esb.engine.store.journal_chain import read_records
 from esb.engine.store.journal_gaps import MIN_AGE_S, remove_records
 from esb.engine.store.old_configs import RETAINED_CHANGES

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
-from esb.admin.store.backup import disk_errors
 from esb.clock import Clock
 from esb.config.locations import bus_data_folder
 from esb.config.store_key import find_cipher, running_with
@@ -24,6 +23,7 @@ from esb.engine.store.sqlite.open_checks import (
     check_local_disk,
     check_store_keys,
     create_database,
+    disk_errors,
     lock_folder,
 )
 from esb.engine.store.startup import begin_run, mark_clean_end

@@ -13,9 +13,10 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 import aiosqlite
 
 from esb.admin.store import message_queries
-from esb.admin.store.message_queries import ActionRow, DeliveryRow, Journey, MessageRow, RouteFigures, TargetFigures
+from esb.admin.store.message_queries import ActionRow, RouteFigures, TargetFigures
 from esb.engine.store.encryption.key_records import check_keys, read_keys
 from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
 from esb.engine.store.outbox import accounting, engine_queries
 from esb.engine.store.outbox.accounting import AccountingCheck
 from esb.engine.store.records import StoredPause
@@ -62,11 +63,11 @@ class Reader:
 
     def journey(self, uid: str) -> Journey | None:
         """One message with everything that was made of it."""
-        return message_queries.journey(self._db, uid)
+        return read_journey(self._db, uid)
 
     def deliveries(self, **wanted: Any) -> list[DeliveryRow]:
-        """See `message_queries.deliveries`."""
-        return message_queries.deliveries(self._db, **wanted)
+        """See `deliveries`."""
+        return list_deliveries(self._db, **wanted)
 
     def targets(self) -> list[TargetFigures]:
         """The waiting, parked and dead deliveries, by target."""

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
 from esb.features.counters import numbers

@@ -6,20 +6,22 @@ from __future__ import annotations
 import logging
 import sqlite3
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
 
-from esb.admin.store import dead_letters
 from esb.clock import Clock, SystemClock
 from esb.engine.store import restored_copy
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.outbox.rows import (
+    RowNumbers,
+    fingerprint,
+)
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import open_checks
-from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightJournal, decode_row, encode_key
 from esb.errors import StoreCorrupt
 from esb.features.encryption import row_conversion
 
@@ -35,6 +37,12 @@ MAX_DOWNTIME_S = 30 * 86400.0
 """A longer downtime is more likely a wrong clock, when the machine cannot measure it because it was restarted."""
 
 _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
+_POISONED = "poison: the process died {n} times during the delivery"
+_COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, note = '' WHERE id = ? AND state = 'due'
+RETURNING id, crashes, batch, target"""
+_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ? WHERE +state = 'due' AND id IN (
+SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
+AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?)"""
 
 
 class StartReport(Struct, frozen=True, kw_only=True):
@@ -116,7 +124,7 @@ def begin_run(
 def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:
     deliveries = [decode_row(mark) for kind, mark in journal.left_over if kind == "delivery"]
     others = [(kind, mark.hex()) for kind, mark in journal.left_over if kind != "delivery"]
-    parked = dead_letters.count_crashes(transaction, deliveries, others)
+    parked = count_crashes(transaction, deliveries, others)
     if parked:
         log.error("%d deliveries are parked: the process died several times while they were sent", parked)
     return parked
@@ -167,3 +175,25 @@ def mark_clean_end(transaction: Transaction) -> None:
     """Records the clean end; the last transaction of a run."""
     save_clock(transaction)
     transaction.db.execute("UPDATE node SET clean = 1")
+
+
+def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: Iterable[tuple[str, str]]) -> int:
+    """Counts a crash for everything that was in progress when the process died; returns how many deliveries are parked
+    for it now. A batch is parked whole, also when its members have different counts: the rest would get another id."""
+    counted = [row for number in deliveries for row in transaction.db.execute(_COUNT_CRASH, (number,)).fetchall()]
+    parked = 0
+    for number, crashes, batch, target in counted:
+        if crashes >= MAX_CRASHES:
+            reason = _POISONED.format(n=crashes)
+            parked += transaction.db.execute(_PARK, (reason, fingerprint(reason), number, batch, target)).rowcount
+    transaction.db.executemany(
+        "INSERT INTO crash (kind, key, n, at) VALUES (?, ?, 1, ?)"
+        " ON CONFLICT (kind, key) DO UPDATE SET n = n + 1, at = excluded.at",
+        [(kind, key, transaction.now) for kind, key in others],
+    )
+    return parked
+
+
+def forget_crashes(transaction: Transaction, kind: str, key: str) -> None:
+    """Deletes the crash count of one thing."""
+    transaction.db.execute("DELETE FROM crash WHERE kind = ? AND key = ?", (kind, key))

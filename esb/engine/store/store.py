@@ -15,18 +15,19 @@ from msgspec.structs import replace
 
 from esb.admin.store import dead_letters
 from esb.admin.store.backup import back_up
-from esb.admin.store.dead_letters import OperatorAction
-from esb.admin.store.message_queries import Journey, MessageRow
 from esb.clock import Clock
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationCommit
 from esb.engine.staged.store.continuation import commit_progress, draft_ahead
 from esb.engine.staged.store.replies import Senders
 from esb.engine.store.backlog import Backlog
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import Journey, MessageRow
 from esb.engine.store.maintenance import RetentionRule, StoreMaintenance
 from esb.engine.store.outbox import engine_queries, ordering, positions, retarget
 from esb.engine.store.outbox.accounting import AccountingCheck, Entry
 from esb.engine.store.outbox.engine_queries import RowSet
+from esb.engine.store.outbox.retarget import park_without_target
 from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import RECOUNT_TIMEOUT_S, Reader, Readers
@@ -51,7 +52,7 @@ from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.inflight_journal import InflightJournal
 from esb.engine.store.sqlite.purge import purge_database
-from esb.engine.store.startup import CRASH_MEMORY_S, StartReport, save_clock
+from esb.engine.store.startup import CRASH_MEMORY_S, StartReport, forget_crashes, save_clock
 from esb.engine.store.unsaved_messages import UnsavedMessages
 from esb.engine.store.writer import Writer, unstorable_error
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
@@ -570,7 +571,7 @@ class Store:
                 "INSERT OR REPLACE INTO pause (scope, name, reason, until, by) VALUES (?, ?, ?, ?, ?)",
                 (scope, name, reason, until, by),
             )
-            dead_letters.log_action(transaction, OperatorAction(what="pause", actor=by, why=reason), f"{scope} {name}")
+            log_action(transaction, OperatorAction(what="pause", actor=by, why=reason), f"{scope} {name}")
 
         return _log_failure(self.write(write))
 
@@ -579,7 +580,7 @@ class Store:
 
         def write(transaction: Transaction) -> None:
             transaction.db.execute("DELETE FROM pause WHERE scope = ? AND name = ?", (scope, name))
-            dead_letters.log_action(transaction, OperatorAction(what="resume", actor=by), f"{scope} {name}")
+            log_action(transaction, OperatorAction(what="resume", actor=by), f"{scope} {name}")
 
         return _log_failure(self.write(write))
 
@@ -622,7 +623,7 @@ class Store:
         """Clears the crash count of a message in planning. After its release the count begins anew."""
         key = StartReport.crash_key(work_id)
         if self._crashes.pop(("claim", key), None) is not None:
-            await self.write(lambda transaction: dead_letters.forget_crashes(transaction, "claim", key))
+            await self.write(lambda transaction: forget_crashes(transaction, "claim", key))
 
     # Maintenance
 
@@ -673,7 +674,7 @@ class Store:
 
 
 def _parking_chunk(target: str) -> Callable[[Transaction], int]:
-    return lambda transaction: dead_letters.park_without_target(transaction, target, ROWS_PER_CHUNK)
+    return lambda transaction: park_without_target(transaction, target, ROWS_PER_CHUNK)
 
 
 def _log_failure(future: asyncio.Future[None]) -> asyncio.Future[None]:

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from esb.admin.changes.approvals import is_signed
 from esb.admin.dry_run.replan import Replanner
 from esb.admin.store import message_queries
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.config.locations import read_companion_files
 from esb.config.model import Canary, Config
 from esb.config.tools.affected_routes import affected_routes
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader

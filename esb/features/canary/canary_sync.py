@@ -10,9 +10,9 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.policies.canary_limits import Evidence
 from esb.engine.standalone import AnyMembership
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.tasks import Tasks
 from esb.errors import DecodeError
 from esb.features.canary.canary_trial import CanaryTrial, TrialGroup

@@ -15,13 +15,14 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.dry_run.impact import ComparedMessage, RepliesMissing
-from esb.admin.store.config_history import Plan, actual_plan, requested_plan
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.clock import Clock
 from esb.config.model import Canary, Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
+from esb.engine.store.config_changes import Plan
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import OpenMessage

@@ -8,7 +8,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
 from esb.admin.request_types import CloseAcksRequest, Limited
 from esb.admin.serializers import ProblemJson, WithNext, format_time
-from esb.admin.store.dead_letters import log_action
+from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.counters import awaited
 from esb.features.counters.awaited import Entry

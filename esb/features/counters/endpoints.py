@@ -9,7 +9,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import ActionWithReason, NoParameters, SetCounterRequest
 from esb.admin.serializers import ProblemJson, WithNext, format_time
-from esb.admin.store.dead_letters import log_action
+from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.locations import is_only_store
 from esb.errors import EsbError

@@ -20,9 +20,9 @@ from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
 from esb.admin.store.config_history import requested_plan
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.durable_write import write_whole
 from esb.engine.reload import build_config
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.draft import delete_draft, is_admin, name_of, read_all, read_draft, save_draft

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden, check_name
 from esb.admin.request_types import OnBehalf
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.bus import Bus
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
 from esb.features.drafts.draft import (

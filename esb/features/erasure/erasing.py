@@ -16,10 +16,10 @@ from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
 from esb.admin.store import message_keys
-from esb.admin.store.dead_letters import OperatorAction
-from esb.admin.store.message_queries import DeliveryRow
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_keys
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import DeliveryRow
 from esb.errors import StoreError, counted
 from esb.features.erasure.erasures import Outcome
 from esb.features.erasure.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store

@@ -14,11 +14,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.model import Config
 from esb.engine.outbound import Outbound
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.store.hold_terms import read_held_routes
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError

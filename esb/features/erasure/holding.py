@@ -12,7 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.errors import Conflict
 from esb.features.erasure.requests import HoldRequest, ReleaseHoldRequest, parse_subject, require_store

@@ -11,8 +11,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import AcceptDriftRequest, QualityRequest
 from esb.admin.serializers import NamedCount, NamedTime, WithNext, format_time
-from esb.admin.store import dead_letters
 from esb.config.model import RouteSpec
+from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.quality import daily_figures, field_profile
 from esb.features.quality.daily_figures import DayFigures
@@ -105,7 +105,7 @@ async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> Drif
     route, action = request["route"], parse_action(request, "agree")
 
     def accept(transaction: Transaction) -> int:
-        dead_letters.log_action(transaction, action, f"route {route}")
+        log_action(transaction, action, f"route {route}")
         return field_profile.accept_news(transaction, route)
 
     return {"agreed": await control.access.commit(accept), "next": "esb quality"}

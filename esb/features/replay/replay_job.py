@@ -19,6 +19,7 @@ from esb.admin.dry_run.failed_deliveries import DeliveryTrial
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.store import message_queries
+from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
@@ -215,9 +216,9 @@ def read_troubles(db: sqlite3.Connection, sent: Sequence[str]) -> dict[str, Setb
 def _troubles_of(db: sqlite3.Connection, name: str) -> list[Setback]:
     number = message_queries.find_delivery(db, name)
     if number is not None:
-        rows = message_queries.deliveries(db, after=number - 1, limit=1, with_attempts=True)
+        rows = list_deliveries(db, after=number - 1, limit=1, with_attempts=True)
         return [_delivery_trouble(row) for row in rows if row.state != "delivered"]
-    journey = message_queries.journey(db, name)
+    journey = read_journey(db, name)
     if journey is None:  # it has arrived, and was pruned
         return []
     if journey.message.state in HELD_STATES and journey.message.reason:
@@ -226,7 +227,7 @@ def _troubles_of(db: sqlite3.Connection, name: str) -> list[Setback]:
     return troubles or ([Setback(name, "")] if journey.message.state == "open" else [])
 
 
-def _delivery_trouble(row: message_queries.DeliveryRow) -> Setback:
+def _delivery_trouble(row: DeliveryRow) -> Setback:
     if row.state in ("due", "forwarded") and not row.attempts:
         return Setback(row.id, row.target)
     last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""

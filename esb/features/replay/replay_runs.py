@@ -14,9 +14,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.dead_letters import OperatorAction, log_action, release_messages
+from esb.admin.store.dead_letters import release_messages
 from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import Output, resend_outputs
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 

@@ -13,7 +13,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import ComparedRequest, TargetAction
 from esb.admin.serializers import Forgotten, format_time
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.shadow import shadow_answers
 from esb.features.shadow.shadow_answers import EQUAL, NOT_COMPARED, Difference

@@ -16,9 +16,9 @@ from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.waiting_reasons import halt_json
 from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.message_queries import HeldQueue
 from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
 from esb.features.replay.endpoints import list_replays, start_replay
 from esb.features.tables.catalog import read_catalog

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
 from esb.admin.request_types import OnBehalf
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.stored_tables import version_of
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy
 from esb.features.drafts import queries as drafts
 from esb.features.tables import rights, table_history

@@ -15,7 +15,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import NotFound
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.drafts import queries as drafts
 from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState

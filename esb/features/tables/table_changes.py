@@ -22,7 +22,6 @@ from msgspec.structs import replace
 from esb.admin.changes.applying import set_files_notice, with_open_admin
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.store import config_history
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config import locations
 from esb.config.durable_write import write_whole
 from esb.config.loader import load_with_warnings
@@ -40,6 +39,8 @@ from esb.config.stored_tables import (
 from esb.engine.bus import Bus
 from esb.engine.gc_tuning import building_config
 from esb.engine.reload import switch_config
+from esb.engine.store.config_changes import TABLE_CHANGE
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
@@ -143,7 +144,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
         raise StoreError(f"{change.name} is written, and counts as soon as this error ends: {error}") from error
     plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
     why = f"{change.name}: {change.reason}" + (f" (approved by {change.approver})" if change.approver else "")
-    action = OperatorAction(what=config_history.TABLE_CHANGE, actor=", ".join(change.authors), why=why)
+    action = OperatorAction(what=TABLE_CHANGE, actor=", ".join(change.authors), why=why)
 
     def record(transaction: Transaction) -> None:
         table_history.save_change(transaction, change, contents)

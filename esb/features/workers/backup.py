@@ -8,20 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from esb.admin.store.backup import (
-    Restored,
-    copy_bodies,
-    copy_rows,
-    disk_errors,
-    new_backup_folder,
-    refuse_store,
-    restore,
-)
+from esb.admin.store.backup import Restored, copy_bodies, copy_rows, new_backup_folder, refuse_store, restore
 from esb.config.durable_write import fsync_folder
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.locations import find_stores, lock_bodies, read_worker_count, save_worker_count
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only, disk_errors
 from esb.errors import StoreError
 
 LOCK_TIMEOUT_S = 10.0

@@ -38,11 +38,11 @@ from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.operation.backup import back_up_workers
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import BackupRequest
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import SystemClock
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
 from esb.features.cluster.cluster_query import SCOPE_HEADER
 from esb.features.drafts.applying import APPLY_PATH, apply_in_workers

@@ -8,12 +8,12 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
-from esb.admin.store.dead_letters import OperatorAction
-from esb.admin.store.message_queries import DeliveryRow, Journey
 from esb.admin.store.probe_messages import ProbeFamily, discard_family, read_family
 from esb.config.model import ScenarioSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.probe_mark import NOT_SENT, ProbeMark
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import DeliveryRow, Journey
 from esb.engine.store.outbox.accounting import PROBE_CALLER
 from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import EsbError, Invalid

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from esb.admin.store.message_queries import DeliveryRow, Journey, MessageRow
 from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.engine.format_notes import format_reason
+from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow
 from esb.errors import Conflict, Invalid
 from esb.features.counters import numbers
 from esb.plugin.interfaces import Accepted, Reply

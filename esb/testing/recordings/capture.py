@@ -9,13 +9,16 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
+import msgspec
 from msgspec.structs import replace
 
-from esb.admin.store import recent_traffic
 from esb.config.model import StepSpec
 from esb.engine.routing.component_services import BusServices
+from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.reader import open_reader
+from esb.engine.store.records import SentRecord
+from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import DecodeError, MessageError
@@ -26,6 +29,16 @@ from esb.redaction import is_login_header
 from esb.testing.recordings.anonymizer import Anonymizer
 from esb.testing.recordings.folder import Recorded
 
+StoredBody = tuple[bytes | None, str | None]
+"""The bytes of a body, or its file."""
+
+_RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND +accepted_at >= ? ORDER BY id DESC LIMIT ?"
+_SENT = f"""SELECT s.record, d.state = 'dead', {body_table.content()}, {body_table.content("o")} FROM sent s
+JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
+LEFT JOIN message m ON m.id = d.message LEFT JOIN body o ON o.id = m.body AND o.id <> coalesce(s.body, -1)
+WHERE d.target = ? AND d.state IN ('delivered', 'dead') AND d.ended_at >= ?
+ORDER BY s.delivery DESC LIMIT ?"""
+
 MAX_UNPARSED_ANSWER_BYTES: Final = 20
 """An answer up to this size, such as `OK`, needs no format."""
 _FORMAT_OF_START: Final = {
@@ -33,6 +46,26 @@ _FORMAT_OF_START: Final = {
     b"UNB": "edifact", b"ISA": "x12",
 }  # fmt: skip
 _OF_ONE_REQUEST: Final = ("content-length", "content-encoding", "host", "idempotency-key", "x-forwarded-for")
+
+
+def read_received(db: sqlite3.Connection, route: str, since: float, limit: int) -> list[Journey]:
+    """The messages from the sources of a route, the oldest first."""
+    uids = db.execute(_RECEIVED, (route, since, limit)).fetchall()
+    return [found for (uid,) in reversed(uids) if (found := read_journey(db, uid)) is not None]
+
+
+def read_sent(
+    db: sqlite3.Connection, target: str, since: float, limit: int
+) -> list[tuple[SentRecord, bool, StoredBody, StoredBody]]:
+    """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, its body, and
+    the body of its message where that differs. A delivery that died without an answer is left out."""
+    rows = reversed(db.execute(_SENT, (target, since, limit)).fetchall())
+    found = [(msgspec.msgpack.decode(row[0], type=SentRecord), bool(row[1]), row[2:4], row[4:6]) for row in rows]
+    return [
+        (record, dead, body, origin)
+        for record, dead, body, origin in found
+        if not dead or record.status or record.answer
+    ]
 
 
 def read_traffic(data: Path, kind: str, name: str, since: float, limit: int) -> list[Recorded]:
@@ -49,7 +82,7 @@ def _read_received(
     db: sqlite3.Connection, bodies: BodyFiles, route: str, since: float, limit: int
 ) -> list[tuple[float, Recorded]]:
     found = []
-    for item in recent_traffic.read_received(db, route, since, limit):
+    for item in read_received(db, route, since, limit):
         body = bodies.read(item.body_file, body_sha256(db, item.body_file)) if item.body_file else item.body
         headers = {
             name: value
@@ -67,7 +100,7 @@ def _read_sent(
     db: sqlite3.Connection, bodies: BodyFiles, target: str, since: float, limit: int
 ) -> list[tuple[float, Recorded]]:
     found = []
-    for record, is_dead, (data, file), (origin, origin_file) in recent_traffic.read_sent(db, target, since, limit):
+    for record, is_dead, (data, file), (origin, origin_file) in read_sent(db, target, since, limit):
         body = b"" if record.size is None else bodies.read(file, body_sha256(db, file)) if file else data
         if body is None or record.batch or record.answer_size > len(record.answer):
             continue

@@ -14,9 +14,9 @@ from support.waiting import until
 
 from esb.admin.access import logins
 from esb.admin.access.refusal_journal import MAX_ACTORS, MAX_RECORDS, PERIOD_S, RefusalJournal
-from esb.admin.store.dead_letters import OperatorAction
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StoreFull
 
 CONFIG = 'esb = 1\n[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'

@@ -9,10 +9,9 @@ import pytest
 from esb.admin.changes import applying as history
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.approvals import ChangeState
-from esb.admin.store import config_history
-from esb.admin.store.config_history import Plan
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
+from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness
@@ -32,7 +31,7 @@ def write(bus: Harness, text: str, **moved: str) -> str:
 
 async def made(bus: Harness) -> list[tuple[str, str, str]]:
     """The history, the oldest first."""
-    found = await bus.bus.store.query(config_history.history)
+    found = await bus.bus.store.query(read_history)
     return [(item.what, item.plan.before, item.plan.after) for item in reversed(found)]
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from esb.admin.messages.waiting_reasons import Halt, explain_delivery, explain_unplanned
-from esb.admin.store.message_queries import AttemptRow, DeliveryRow
+from esb.engine.store.journeys import AttemptRow, DeliveryRow
 
 NOW = 1_750_000_000.0
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from esb.admin.store.config_history import plan_hash
+from esb.engine.store.config_changes import plan_hash
 
 
 def test_the_hash_of_a_plan_changes_with_either_configuration_or_a_destination() -> None:

@@ -14,9 +14,9 @@ from support.waiting import record_calls, until
 
 from esb import Delivery, Rejected, Reply
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load, load_with_problems
 from esb.engine.delivery.flow_control import TokenBucket
+from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

@@ -15,8 +15,7 @@ from esb import Component, Message, Rejected, StepEffect, hook
 from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.messages.message_view import show_message
-from esb.admin.store import message_queries
-from esb.admin.store.message_queries import DeliveryRow
+from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.features.replay.endpoints import preview_replay
 from esb.testing.harness import Harness, open_harness
 
@@ -68,7 +67,7 @@ async def refused(bus: Harness, *names: str) -> Sequence[DeliveryRow]:
         bus.targets["customer"].answer(Rejected(f'550 <{name}@example.org> says "unknown"'))
         await bus.send("invoices", json.dumps({"document": "A" * 70_000, "email": f"{name}@example.org"}))
         await bus.settled()
-    return await bus.bus.store.query(message_queries.deliveries)
+    return await bus.bus.store.query(list_deliveries)
 
 
 async def test_the_errors_of_large_messages_are_masked_and_stay_in_one_group(caplog: pytest.LogCaptureFixture) -> None:
@@ -98,7 +97,7 @@ async def test_a_body_that_only_a_step_can_open_has_its_values_hidden_too() -> N
         accepted = await bus.send("invoices", b'{"email": "ann@example.org"}'.hex())
         await bus.settled()
         shown = await show_message(create_control_bus(bus.bus), {"id": accepted.id, "body": "1"})
-        [row] = await bus.bus.store.query(message_queries.deliveries)
+        [row] = await bus.bus.store.query(list_deliveries)
     assert row.reason.startswith("550 <hidden:")
     assert "ann@" not in str(shown)
 

@@ -11,7 +11,7 @@ from support import held_items
 from support.message_outcomes import fate
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Invalid
 from esb.plugin.interfaces import Incoming, Reply
 from esb.testing.harness import Harness, open_harness

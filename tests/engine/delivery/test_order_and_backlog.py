@@ -8,8 +8,8 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

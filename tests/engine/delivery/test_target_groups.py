@@ -11,9 +11,9 @@ from pathlib import Path
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
 from esb.config.model import Config
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins

@@ -11,9 +11,9 @@ from support import held_items
 from support.message_outcomes import balanced
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Conflict
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins

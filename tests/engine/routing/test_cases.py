@@ -9,7 +9,7 @@ from support import held_items
 from support.three_targets import state_of, with_three_targets
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import open_harness
 
 

@@ -12,9 +12,9 @@ from support import held_items
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import repairs
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Reply

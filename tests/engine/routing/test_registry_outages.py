@@ -19,8 +19,8 @@ from support.waiting import until
 
 from esb import Accepted, Incoming, NotReady, Reply
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.cli import esb
+from esb.engine.store.journal_chain import OperatorAction
 from esb.message.message import TOMBSTONE_TYPE
 from esb.testing.harness import Harness, open_harness
 

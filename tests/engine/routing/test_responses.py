@@ -14,10 +14,10 @@ from support.small_configs import HEAD, lint_messages, registry
 
 from esb import Reply
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.staged.splitter import Splitter
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = f"""{HEAD}[target.erp]

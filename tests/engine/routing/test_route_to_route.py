@@ -13,7 +13,7 @@ from support.three_targets import state_of, with_three_targets
 
 from esb import Busy, hook
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StoreError
 from esb.testing.harness import Harness, open_harness
 

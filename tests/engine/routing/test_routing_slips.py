@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from esb.admin.store.dead_letters import OperatorAction, discard_deliveries, release_deliveries
-from esb.admin.store.message_queries import DeliveryRow
+from esb.admin.store.dead_letters import discard_deliveries, release_deliveries
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import DeliveryRow
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config

@@ -18,14 +18,13 @@ from support.kills_after_commits import deaths, taken
 from esb import Component, Delivery, Message, Rejected, hook
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import read_status
-from esb.admin.store import dead_letters
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import NewMessage, Stored
-from esb.engine.store.startup import StartReport
+from esb.engine.store.startup import StartReport, count_crashes
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -340,7 +339,7 @@ async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r1
     async with open_config_harness(loaded, registry, tmp_path) as bus:
         died = [("claim", StartReport.crash_key(f"fold:1:{uid}:0"))]
         for _ in range(3):
-            await bus.bus.store.write(lambda transaction: dead_letters.count_crashes(transaction, [], died))
+            await bus.bus.store.write(lambda transaction: count_crashes(transaction, [], died))
     async with open_config_harness(loaded, registry, tmp_path) as bus:
         assert await send(bus, body) == [uid]
         assert (await fate(bus, uid))[0] == "quarantined"

@@ -14,9 +14,9 @@ from support.message_outcomes import balanced, fate
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Rejected
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins

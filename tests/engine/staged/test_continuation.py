@@ -10,7 +10,7 @@ from support import held_items
 from support.store_builders import NOW, accept, check_books, delivery, message, opened, rows_of, settle, state_of
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.records import NewMessage, OpenMessage, Progress
 from esb.engine.store.store import Store

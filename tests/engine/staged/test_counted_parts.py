@@ -15,12 +15,12 @@ from support.encryption import encrypting
 from support.kills_after_commits import record_marks
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.locations import save_last_good
 from esb.engine.staged import part_reader
 from esb.engine.store import unsaved_messages
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.errors import StoreError
 from esb.testing.harness import open_config_harness, open_harness, write_config

@@ -9,9 +9,9 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.staged.part_reader import MAX_CHUNK_PARTS, PartReader
 from esb.engine.staged.stage_context import StageContext
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import StepTimeout
 from esb.testing.harness import Harness, open_harness

@@ -10,8 +10,8 @@ from esb_plugins.steps.gather import Gather
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.staged import large_groups
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 ITEMS = [{f"k{number}": "x" * 30_000} for number in range(5)]

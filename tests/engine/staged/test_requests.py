@@ -16,11 +16,11 @@ from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store import dead_letters
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.staged.store.step_requests import RequestTurn
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import stored_messages
 from esb.errors import Rejected, StoreError
 from esb.message.message import Delivery

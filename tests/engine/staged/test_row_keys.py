@@ -10,8 +10,8 @@ from esb_plugins.file_kit.rejected_rows import format_rejected
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store.message_queries import HeldQueue
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.workers.ownership import group_routes
 from esb.testing.harness import Harness, open_harness
 

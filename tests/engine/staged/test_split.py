@@ -9,7 +9,7 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """

@@ -13,7 +13,7 @@ from support import held_items
 
 from esb import Component, Decoded, DecodeError, Part, hook
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

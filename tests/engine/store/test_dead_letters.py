@@ -14,9 +14,9 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 

@@ -10,12 +10,12 @@ import pytest
 from support.store_builders import NOW, opened, rows_of
 
 from esb.admin.store import config_history, journal_check
-from esb.admin.store.config_history import ChangeRecords, Plan
-from esb.admin.store.dead_letters import OperatorAction, log_action
+from esb.admin.store.config_history import ChangeRecords
 from esb.admin.store.journal_check import Progress, verify_step
 from esb.clock import VirtualClock
 from esb.engine.store import journal_chain, journal_gaps, old_records
-from esb.engine.store.journal_chain import Link, redact_record
+from esb.engine.store.config_changes import Plan
+from esb.engine.store.journal_chain import Link, OperatorAction, log_action, redact_record
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.features.erasure.store.subject import Subject

@@ -19,9 +19,9 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.admin.store.backup import restore
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.auth.refresh_tokens import Grant, GrantFile
 from esb.config.sealed_files import TOKENS_FOLDER
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.reader import open_reader
 from esb.errors import StoreError
 from esb.features.workers.retired_stores import retire_store

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from support.store_builders import NOW, accept, check_books, opened, rows_of, settle
 
-from esb.admin.store import config_history, dead_letters
-from esb.admin.store.config_history import Plan
-from esb.admin.store.dead_letters import OperatorAction
+from esb.admin.store import config_history
 from esb.admin.store.last_messages import LastMessage, read_last_messages
 from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.engine.store import old_records
+from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.plugin.option_types import Duration
 
 DAY = 86400.0
@@ -50,7 +50,7 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
             plan = Plan(str(number), str(number + 1))
             await store.write(partial(config_history.save_plan, plan=plan, act=OperatorAction(what=what)))
         for _ in range(10):
-            await store.write(partial(dead_letters.log_action, act=OperatorAction(what="view"), thing="message"))
+            await store.write(partial(log_action, act=OperatorAction(what="view"), thing="message"))
         clock.advance(731 * DAY)
         await store.run_maintenance({"orders": Retention(journey=Duration(800 * DAY))})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 30), ("view", 10)]
@@ -58,4 +58,4 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
         await store.run_maintenance({})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21)]
         assert rows_of(tmp_path, "SELECT count(*) FROM definition") == [(23,)]
-        assert len(await store.query(config_history.history)) == 22
+        assert len(await store.query(read_history)) == 22

@@ -19,8 +19,8 @@ from support import held_items
 from support.store_builders import NOW, attempt, check_books, delivery, message, opened
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Acceptance, Progress, Settlement, Stored, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import Conflict

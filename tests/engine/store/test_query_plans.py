@@ -12,6 +12,7 @@ from support.store_builders import opened
 from esb.admin.store import dead_letter_queries, message_queries, probe_messages
 from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
 from esb.engine.store import retention
+from esb.engine.store.journeys import MESSAGE
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
 from esb.engine.store.store import Store
 
@@ -58,7 +59,7 @@ QUERIES: dict[str, str] = {
     "held messages": f"{dead_letter_queries._MESSAGES} AND m.id > :after ORDER BY m.id LIMIT 1",
     "groups of deliveries": f"{dead_letter_queries._DELIVERY_GROUPS} GROUP BY 1, 2",
     "groups of messages": f"{dead_letter_queries._MESSAGE_GROUPS} GROUP BY 1, 2",
-    "a message by its key": f"{message_queries.MESSAGE} WHERE {message_queries._TERMS['key']} ORDER BY m.id DESC LIMIT 1",
+    "a message by its key": f"{MESSAGE} WHERE {message_queries._TERMS['key']} ORDER BY m.id DESC LIMIT 1",
     "bodies that may go": retention._WITH_BODY,
     "journeys that may go": retention._WITHOUT_BODY,
     "held ones that may go": retention._HELD_MESSAGES,

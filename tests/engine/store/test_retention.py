@@ -10,11 +10,11 @@ import pytest
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 
 from esb.admin.store import config_history, dead_letters
-from esb.admin.store.config_history import Plan
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.store import maintenance, retention
+from esb.engine.store.config_changes import Plan
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import OpenMessage, Progress
 from esb.engine.store.retention import RetentionTimes
 from esb.engine.store.store import Store

@@ -22,8 +22,8 @@ from support.store_builders import (
 )
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.lifecycle import FIRST_ATTEMPTS, LAST_ATTEMPTS
 from esb.engine.store.records import Settlement
 

@@ -26,10 +26,10 @@ from support.store_builders import (
 from support.waiting import until
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.store import retention
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Progress, Stored, StoredDelivery
 from esb.errors import StoreError
 

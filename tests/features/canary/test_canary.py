@@ -18,10 +18,10 @@ from esb.admin.changes.approvals import ChangeState, NotApproved
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
-from esb.admin.store.dead_letters import OperatorAction
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import is_live_record

@@ -8,7 +8,7 @@ import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
-from esb.admin.store import config_history
+from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.canary import queries as canary
@@ -134,5 +134,5 @@ def _running(folder: Path) -> list[str]:
     found = []
     for store in find_stores(folder / "var").values():
         with open_reader(store) as reader:
-            found += [item.plan.after for item in reader.query(config_history.history, 1)]
+            found += [item.plan.after for item in reader.query(read_history, 1)]
     return found

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary import canary_control as canary
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins

@@ -18,9 +18,9 @@ from esb import Component, Delivery, Incoming, Receipt, hook
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.store import replay
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load, load_with_problems
 from esb.engine.routing.probe_mark import ProbeMark
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary import canary_control
 from esb.features.counters import numbers
 from esb.features.counters.endpoints import set_counter

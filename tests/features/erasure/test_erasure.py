@@ -16,8 +16,8 @@ from support.waiting import until
 from esb import Delivery, Rejected
 from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.admin.store import dead_letters, journal_check, message_queries
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.store.encryption.key_names import read_names
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.sqlite import purge
 from esb.testing.harness import Harness
 
@@ -253,7 +253,7 @@ async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: P
     async with open_subject_bus(tmp_path, text, {"key": "k" * 40}) as bus:
         bus.bus.inbound.gates.counts.count("orders", f"{ANN}-id", "", True)
         await bus.bus.store.set_pause("route", "other", reason=f"call of {ANN}-id")
-        await bus.bus.store.write(lambda it: dead_letters.log_action(it, OperatorAction(what="note"), f"{ANN}-id"))
+        await bus.bus.store.write(lambda it: log_action(it, OperatorAction(what="note"), f"{ANN}-id"))
         bus.targets["erp"].answer(Rejected(f"{ANN}-id has this address"))
         await send(bus, "Qzcat7")
         await bus.settled()

@@ -14,8 +14,8 @@ from support.page_bus import PageBus, open_page_bus
 from support.plant import FILES, PLANT, SECRET, change_file, send_orders
 from support.users import USERS, bearer, user_section
 
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.config.sections.config_files import ConfigFiles
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.page.audit import PAGE_ROWS, fold_repeats
 from esb.features.page.configuration import SECTIONS_OF_PAGE
 from esb.features.page.target import estimate_end

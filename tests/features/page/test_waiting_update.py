@@ -16,8 +16,8 @@ from esb.admin.changes.outdated_warning import CHECK_S, watch_outdated
 from esb.admin.changes.waiting_report import describe_report
 from esb.admin.control_bus import create_control_bus
 from esb.admin.store import config_history
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import MaybeSent
 
 RESUME = "/ui/targets/erp/resume"

@@ -12,11 +12,11 @@ from support.command_bus import CommandBus
 from support.page_bus import PageBus, open_page_bus
 
 from esb.admin.changes import applying as config_versions
-from esb.admin.store.dead_letters import OperatorAction
 from esb.cli.output import CommandError
 from esb.cli.run import BREACH_REASON, _select_config
 from esb.config.loader import load
 from esb.config.locations import save_last_good
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
 from esb.features.policy.verdict import check_rules
 from esb.plugin.registry import load_plugins

@@ -13,10 +13,10 @@ import pytest
 from support.waiting import until
 
 from esb.admin.changes.applying import reload, roll_back
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import decode_companion_files
 from esb.engine.bus import Bus, open_bus
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
 from esb.plugin.registry import load_plugins
 

@@ -10,8 +10,8 @@ from support.table_bus import CONFIG, PLANTS, open_table_bus
 
 from esb.admin.changes import applying as config_versions
 from esb.admin.dry_run.impact import impact_on
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.locations import differs_from_disk
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.tables import table_changes
 
 CHANGED = PLANTS.replace(b"Bonn", b"Ulm")

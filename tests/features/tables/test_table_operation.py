@@ -11,9 +11,9 @@ from support.waiting import until
 
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.approvals import ChangeState
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.locations import rejection_reason
 from esb.engine.store import old_configs
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary import canary_control
 from esb.plugin.on_demand import table_writer
 

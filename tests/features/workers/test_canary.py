@@ -12,9 +12,9 @@ from support.waiting import until
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import promote, promote_proven
 from esb.admin.monitoring.metrics import Metrics
-from esb.admin.store.dead_letters import OperatorAction
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial

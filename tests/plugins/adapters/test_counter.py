@@ -10,7 +10,7 @@ from support.interchanges import HEAD, ship
 
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.features.counters import numbers
 from esb.testing.harness import Harness, open_harness
 

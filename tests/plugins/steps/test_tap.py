@@ -12,7 +12,7 @@ from support import held_items
 from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Invalid
 from esb.message.masking import Mask
 from esb.plugin.interfaces import Reply

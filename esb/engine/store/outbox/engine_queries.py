@@ -12,7 +12,12 @@ from msgspec.structs import replace
 
 from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers, read_sender_answer
 from esb.engine.store.outbox.accounting import IS_PROBE
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, unpack_texts, unpack_values
+from esb.engine.store.outbox.rows import (
+    HAS_RECIPIENTS,
+    Row,
+    unpack_texts,
+    unpack_values,
+)
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
 from esb.engine.store.sqlite import body_table
@@ -235,3 +240,20 @@ def crash_counts(db: sqlite3.Connection, since: float) -> dict[tuple[str, str], 
     """How often the process died with a source message id or body in progress."""
     rows = db.execute("SELECT kind, key, n FROM crash WHERE at >= ?", (since,))
     return {(kind, key): n for kind, key, n in rows}
+
+
+def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tuple[float, float]]]:
+    """The past pauses of each target, in order: from when until when. A pause that is still in force is left out."""
+    rows = db.execute(
+        "SELECT at, what, substr(object, 8) FROM action WHERE what IN ('pause', 'resume') AND object LIKE 'target %'"
+        " ORDER BY rowid DESC LIMIT ?",
+        (limit,),
+    ).fetchall()
+    begun: dict[str, float] = {}
+    found: dict[str, list[tuple[float, float]]] = {}
+    for at, what, name in reversed(rows):
+        if what == "pause":
+            begun.setdefault(name, at)
+        elif name in begun:
+            found.setdefault(name, []).append((begun.pop(name), at))
+    return found

@@ -6,6 +6,9 @@ from __future__ import annotations
 import sqlite3
 
 from esb.engine.store.outbox import lifecycle, ordering
+from esb.engine.store.outbox.rows import (
+    fingerprint,
+)
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import is_slip
 
@@ -21,6 +24,8 @@ _ENDED = "UPDATE delivery SET state = 'superseded', due = NULL, error = ?, ended
 _LAST = "SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND round = ?"
 _MOVE = """UPDATE delivery SET target = ?, nr = ?, due = ?, order_key = ?, seq = ?, line = ?, attempts = 0, crashes = 0,
 maybe_sent = 0, error = '', since = ?, origin = ? WHERE id = ?"""
+
+NO_TARGET = "no-target: the configuration had no target with this name"
 
 
 def count_duplicates(db: sqlite3.Connection, old: str, new: str) -> int:
@@ -69,3 +74,20 @@ def move_deliveries(transaction: Transaction, old: str, new: str, ordered: bool,
         transaction.entries.add_waiting(old, -1, -size)
         transaction.entries.add_waiting(new, 1, size)
     return len(found)
+
+
+def park_without_target(transaction: Transaction, target: str, limit: int) -> int:
+    """Parks the rows of a target that no longer exists; returns how many, `limit` at most."""
+    cells = "state = 'parked', due = NULL, error = ?, fingerprint = ?"
+    given = (NO_TARGET, fingerprint(NO_TARGET), target, limit)
+    found = transaction.db.execute(
+        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"
+        " AND due IS NOT NULL LIMIT ?)",
+        given,
+    )
+    followers = transaction.db.execute(
+        f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND line IS NOT NULL"
+        " AND state = 'due' LIMIT ?)",
+        given,
+    )
+    return found.rowcount + followers.rowcount

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.config.durable_write import fsync_folder
+from esb.config.durable_write import as_disk_error, fsync_folder
 from esb.config.store_key import find_cipher
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
@@ -264,3 +264,14 @@ def as_store_error(error: sqlite3.Error, file: Path | str = "the store") -> Stor
             return StoreError(f"{file} cannot be written: {error}; are the folder and the disk writable?")
         case _:
             return StoreError(f"{file}: {error}")
+
+
+@contextmanager
+def disk_errors(place: Path) -> Iterator[None]:
+    """Turns errors of SQLite and of the file system into StoreError."""
+    try:
+        yield
+    except sqlite3.Error as error:
+        raise as_store_error(error, place) from error
+    except OSError as error:
+        raise as_disk_error(error, error.filename or str(place)) from error

@@ -16,8 +16,8 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.store import message_queries
-from esb.admin.store.dead_letters import OperatorAction, log_action
 from esb.engine.store import retention
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys

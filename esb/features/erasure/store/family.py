@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.admin.store import message_queries
+from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
@@ -211,7 +212,7 @@ class FamilySearch:
         if member.made == "event":
             self._link(f"{kind}-event:{member.uid}")
         for target, nr, round_ in self._db.execute(_TO_KEY_OWNER, (member.row,)).fetchall():
-            self._link(f"{kind}:{forwarded_id(message_queries.delivery_id(member.uid, target, nr, round_))}")
+            self._link(f"{kind}:{forwarded_id(delivery_id(member.uid, target, nr, round_))}")
 
     def _has_value(self, member: Member) -> bool:
         return not self._spellings.isdisjoint(member.values or ())

@@ -18,8 +18,8 @@ from support.nodes import PLAIN, Node, node
 from support.waiting import until
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.staged.store import topic_events
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Settlement, SettlementResult
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.engine.store.store import Store

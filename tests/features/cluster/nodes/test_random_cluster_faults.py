@@ -15,10 +15,9 @@ from support.memory_broker import Cluster
 from support.nodes import PLAIN, Node, node
 from support.waiting import be_slow, delay_fault, pace, until
 
-from esb.admin.store import dead_letters
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
-from esb.engine.store.startup import StartReport
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.startup import StartReport, count_crashes
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.cluster.nodes.group_node import GroupNode
 from esb.testing.harness import Double
@@ -402,7 +401,7 @@ async def test_a_delivery_cut_off_by_a_crash_is_parked_by_policy_and_at_the_thir
     await begun.wait()
     died = [("claim", StartReport.crash_key(f"{uid}.erp"))]
     for _ in range(deaths):
-        await pair["a"].bus.store.write(lambda transaction: dead_letters.count_crashes(transaction, [], died))
+        await pair["a"].bus.store.write(lambda transaction: count_crashes(transaction, [], died))
     await pair.end("a", killed=True)
     begun.clear()
     await pair.begin("a")

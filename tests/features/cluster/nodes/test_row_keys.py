@@ -16,8 +16,8 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.engine.staged.part_reader import PartReader
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StepTimeout
 
 ACTION = OperatorAction(what="test")

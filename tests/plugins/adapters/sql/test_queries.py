@@ -18,9 +18,9 @@ from support.waiting import until
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 INSERT = 'statement = "INSERT INTO t (name) VALUES (:name) RETURNING id"\nrows = "one"'

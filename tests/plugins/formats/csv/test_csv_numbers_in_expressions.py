@@ -8,7 +8,7 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.dead_letters import OperatorAction
+from esb.engine.store.journal_chain import OperatorAction
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import UnreadableValue
 from esb.testing.harness import open_harness

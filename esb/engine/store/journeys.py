@@ -1,0 +1,231 @@
+"""Reads a stored message with its deliveries and their attempts. Never writes."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
+from esb.engine.store.sqlite import body_table
+from esb.features.cluster.store import broker_sent
+
+
+class MessageRow(Struct, frozen=True, kw_only=True):
+    """One message in a list."""
+
+    row: int
+    uid: str
+    made: str
+    route: str
+    state: str
+    reason: str
+    accepted_at: float
+    closed_at: float | None
+    size: int
+    keys: Mapping[str, str]
+    part: int | None
+    stage: str
+    open: int
+
+
+class AttemptRow(Struct, frozen=True, kw_only=True):
+    """A failed attempt. `params` has the target's response: `text`, `evidence`."""
+
+    n: int
+    at: float
+    node: str
+    kind: str
+    code: str
+    place: str
+    params: Mapping[str, Any]
+    ms: float
+
+
+class DeliveryRow(Struct, frozen=True, kw_only=True):
+    """One delivery in a journey or a list. `node` is the node that delivered it, where that is another."""
+
+    row: int
+    id: str
+    uid: str
+    route: str
+    target: str
+    state: str
+    reason: str
+    note: str
+    attempts: int
+    crashes: int
+    due: float | None
+    order_key: str | None
+    accepted_at: float
+    ended_at: float | None
+    size: int
+    edited: bool
+    fingerprint: str
+    node: str = ""
+    attempt_rows: tuple[AttemptRow, ...] = ()
+
+
+class Journey(Struct, frozen=True, kw_only=True):
+    """One message with everything that was made of it. `body` are the original bytes (None: pruned, or in
+    `body_file`)."""
+
+    message: MessageRow
+    headers: Mapping[str, str]
+    source: Mapping[str, Any]
+    caller: str
+    config_hash: str
+    trace: bytes
+    body_id: int | None
+    body: bytes | None
+    body_file: str | None
+    media: str
+    parent: str | None
+    root: str | None
+    parts: Mapping[str, int]
+    handed: tuple[MessageRow, ...]
+    deliveries: tuple[DeliveryRow, ...]
+    edited: int | None
+
+
+MESSAGE = """SELECT m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
+coalesce(b.size, 0), m.keys, m.part, m.stage, m.open FROM message m LEFT JOIN body b ON b.id = m.body"""
+"""The columns that `message_row` reads."""
+_MORE = f"""SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()}, b.media,
+p.uid, r.uid, m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
+LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
+_DELIVERY = """SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts, d.crashes,
+d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder FROM delivery d
+JOIN message m ON m.id = d.message"""
+_ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
+
+
+def list_routes(routes: Sequence[str] | None) -> str | None:
+    """The value for `IN_ROUTES`; None stands for all routes."""
+    return None if routes is None else json.dumps(routes)
+
+
+def message_row(row: Row) -> MessageRow:
+    """Builds a MessageRow from a row of the MESSAGE query."""
+    return MessageRow(
+        row=row[0],
+        uid=row[1],
+        made=row[2],
+        route=row[3],
+        state=row[4],
+        reason=row[5],
+        accepted_at=row[6],
+        closed_at=row[7],
+        size=row[8],
+        keys={
+            name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row[9]).items()
+        },
+        part=row[10],
+        stage=row[11],
+        open=row[12],
+    )
+
+
+def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
+    """One message with everything that was made of it, by its id or by the id of one of its deliveries."""
+    row = db.execute(f"{MESSAGE} WHERE m.uid = ?", (uid[:36],)).fetchone()
+    if row is None:
+        return None
+    message = message_row(row)
+    more = db.execute(_MORE, (message.row,)).fetchone()
+    parts = db.execute(
+        "SELECT state, count(*) FROM message WHERE parent = ? AND made = 'part' GROUP BY 1", (message.row,)
+    )
+    handed = db.execute(f"{MESSAGE} WHERE m.parent = ? AND m.made <> 'part' ORDER BY m.id", (message.row,))
+    return Journey(
+        message=message,
+        headers=unpack_texts(more[0]),
+        source=unpack_values(more[1]),
+        caller=more[2],
+        config_hash=more[3],
+        trace=more[4] or b"",
+        body_id=more[5],
+        body=more[6],
+        body_file=more[7],
+        media=more[8] or "",
+        parent=more[9],
+        root=more[10],
+        parts=dict(parts.fetchall()),
+        handed=tuple(message_row(found) for found in handed.fetchall()),
+        deliveries=tuple(list_deliveries(db, message=message.row, with_attempts=True)),
+        edited=more[11],
+    )
+
+
+def list_deliveries(
+    db: sqlite3.Connection,
+    *,
+    message: int | None = None,
+    state: str | None = None,
+    target: str | None = None,
+    route: str | None = None,
+    routes: Sequence[str] | None = None,
+    limit: int = 1000,
+    after: int | None = None,
+    with_attempts: bool = False,
+) -> list[DeliveryRow]:
+    """Delivery rows, the oldest first; `after` is the row of the last one of the page before."""
+    terms = [
+        (text, value)
+        for text, value in (
+            ("d.message = ?", message),
+            ("d.state = ?", state),
+            ("d.target = ?", target),
+            ("m.route = ?", route),
+            ("+m.route IN (SELECT value FROM json_each(?))", list_routes(routes)),
+            ("d.id > ?", after),
+        )
+        if value is not None
+    ]
+    where = " AND ".join(text for text, _ in terms) or "1"
+    if state in ("dead", "parked"):
+        where += " AND d.state IN ('dead', 'parked')"
+    given = [*(value for _, value in terms), limit]
+    rows = db.execute(f"{_DELIVERY} WHERE {where} ORDER BY d.id LIMIT ?", given).fetchall()
+    return [delivery_row(db, row, with_attempts=with_attempts) for row in rows]
+
+
+def delivery_row(db: sqlite3.Connection, row: Row, *, with_attempts: bool = False) -> DeliveryRow:
+    return DeliveryRow(
+        row=row[0],
+        id=delivery_id(row[1], row[2], row[3], row[4]),
+        uid=row[1],
+        route=row[5],
+        target=row[2],
+        state=row[6],
+        reason=row[7],
+        note=row[8],
+        attempts=row[9],
+        crashes=row[10],
+        due=row[11],
+        order_key=row[12],
+        accepted_at=row[13],
+        ended_at=row[14],
+        size=row[15],
+        edited=row[16] is not None,
+        fingerprint=row[17] or "",
+        node="" if broker_sent.is_queue_name(row[18]) else row[18],
+        attempt_rows=read_attempts(db, row[0]) if with_attempts else (),
+    )
+
+
+def delivery_id(uid: str, target: str, nr: int, round_: int) -> str:
+    """`UID.TARGET`, with `.n` for a second delivery and `.rN` for a repeat of a delivered one."""
+    name = f"{uid}.{target}" if nr == 1 else f"{uid}.{target}.{nr}"
+    return f"{name}.r{round_}" if round_ else name
+
+
+def read_attempts(db: sqlite3.Connection, delivery: int) -> tuple[AttemptRow, ...]:
+    """The failed attempts of a delivery that are kept, in order."""
+    return tuple(
+        AttemptRow(n=n, at=at, node=node, kind=kind, code=code, place=place, params=unpack_values(params), ms=ms)
+        for n, at, node, kind, code, place, params, ms in db.execute(_ATTEMPTS, (delivery,)).fetchall()
+    )
