@@ -15,8 +15,8 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.monitoring.disk_sampler import DiskSampler
 from esb.admin.monitoring.lag_meter import SourceLags
+from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
 from esb.engine.bus import Bus
-from esb.testing.scheduled_probes import ProbeResults, run_probes
 
 
 @asynccontextmanager

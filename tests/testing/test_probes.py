@@ -18,13 +18,13 @@ from esb.admin.messages.run_test import InvalidStandIn, run_test
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.scheduled_probes import ProbeResult, ProbeResults, run_probes
 from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.plugin.option_types import Duration
 from esb.testing.harness import Harness, open_harness
-from esb.testing.scheduled_probes import ProbeResult, ProbeResults, run_probes
 
 CONFIG = """
 esb = 1

@@ -27,7 +27,7 @@ class TestResult(TypedDict):
 
 async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
     """Sends a marked message through a route and compares the outcome with the expected one."""
-    from esb.testing.config_tests.live import run_live_test
+    from esb.admin.messages.live_tests import run_live_test
 
     bus = control.require_bus()
     route, stand_ins = check_name("route", request["route"], bus.config.routes), dict(request.get("to") or {})

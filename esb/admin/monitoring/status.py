@@ -10,6 +10,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.health import list_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
+from esb.admin.monitoring.scheduled_probes import ProbeResults
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
@@ -22,7 +23,6 @@ from esb.features.shadow import shadow_answers
 from esb.features.shadow.endpoints import ComparisonCounts
 from esb.features.shadow.shadow_comparison import compared_targets
 from esb.hooks import call_hook, esb_status
-from esb.testing.scheduled_probes import ProbeResults
 
 
 class CanaryFigures(TypedDict):

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from support.store_builders import opened
 
-from esb.admin.store import dead_letter_queries, message_queries, probe_messages
+from esb.admin.messages import live_tests
+from esb.admin.store import dead_letter_queries, message_queries
 from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
@@ -42,7 +43,7 @@ QUERIES: dict[str, str] = {
     "the entries that get a reply": idempotency._REPLY,
     "what a target got of a family": replies._CAME_TO,
     "what was set aside of a family": replies._SET_ASIDE,
-    "the family of a probe": probe_messages._FAMILY,
+    "the family of a probe": live_tests._FAMILY,
     "a faulty file": faulty_files._READ,
     "a faulty file that changes": faulty_files._REWRITE,
     "who stands in a line": ordering._BEFORE,

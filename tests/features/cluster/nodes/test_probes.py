@@ -9,7 +9,7 @@ from support.nodes import PLAIN, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-from esb.testing.scheduled_probes import ProbeResults, run_probes
+from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
 
 PROBE = """
 [[probe]]

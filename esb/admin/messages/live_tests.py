@@ -3,18 +3,22 @@ store."""
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Mapping
 from uuid import uuid4
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.probe_messages import ProbeFamily, discard_family, read_family
+from esb.admin.store.dead_letters import ActionResult, discard_deliveries, discard_messages
 from esb.config.model import ScenarioSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.probe_mark import NOT_SENT, ProbeMark
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.journeys import DeliveryRow, Journey
+from esb.engine.store.journeys import DeliveryRow, Journey, list_deliveries
 from esb.engine.store.outbox.accounting import PROBE_CALLER
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import EsbError, Invalid
 from esb.plugin.interfaces import Incoming
@@ -23,10 +27,47 @@ from esb.testing.config_tests.expectations import check_expectations, redact_fai
 from esb.testing.config_tests.run_one import MessageOutcome, given_headers, sender_reply
 from esb.testing.harness import Received
 
+_FAMILY = """WITH RECURSIVE family (id) AS (SELECT id FROM message WHERE uid = ?
+UNION ALL SELECT m.id FROM message m JOIN family f ON m.parent = f.id)
+SELECT m.id, m.state, m.stage FROM family f CROSS JOIN message m ON m.id = f.id ORDER BY m.id"""
+
 MAX_TEST_S = 30.0
 """The longest duration of a test, and the default. The clock of a live bus is not moved."""
 FIRST_POLL_S, MAX_POLL_S = 0.02, 1.0
 """Seconds between two reads of the outcome: at first, and at most."""
+
+
+class ProbeFamily(Struct, frozen=True, kw_only=True):
+    """A message with its parts and hand-overs. `rows` and `deliveries` are their deliveries, for display and as they
+    were sent. `held` are the messages that need attention; `staged`: one is still to be planned."""
+
+    staged: bool
+    held: tuple[int, ...]
+    rows: tuple[DeliveryRow, ...]
+    deliveries: tuple[StoredDelivery, ...]
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether every delivery has ended or needs attention."""
+        return not self.staged and all(row.state not in ("due", "forwarded") for row in self.rows)
+
+
+def read_family(db: sqlite3.Connection, uid: str) -> ProbeFamily:
+    """Everything that was made of a message so far."""
+    messages = db.execute(_FAMILY, (uid,)).fetchall()
+    rows = [row for number, *_ in messages for row in list_deliveries(db, message=number, with_attempts=True)]
+    return ProbeFamily(
+        staged=any(stage for _, _, stage in messages),
+        held=tuple(number for number, state, _ in messages if state in HELD_STATES),
+        rows=tuple(rows),
+        deliveries=tuple(read_deliveries(db, [row.row for row in rows])),
+    )
+
+
+def discard_family(transaction: Transaction, found: ProbeFamily, act: OperatorAction) -> ActionResult:
+    """Discards the dead letters of a probe, so that they raise no alert."""
+    stuck = [row.row for row in found.rows if row.state in ("dead", "parked")]
+    return discard_deliveries(transaction, stuck, act) + discard_messages(transaction, found.held, act)
 
 
 async def run_live_test(bus: Bus, test: ScenarioSpec, body: bytes, to: Mapping[str, str]) -> tuple[str, ...]:

@@ -72,7 +72,7 @@ def _next_run(probe: ProbeSpec, now: float) -> float:
 
 async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     """Runs one probe. A failure is logged once, until the probe succeeds again."""
-    from esb.testing.config_tests.live import run_live_test
+    from esb.admin.messages.live_tests import run_live_test
     from esb.testing.config_tests.run_one import given_body
 
     previous, name = bus.parts[ProbeResults].get(probe.name), f"probe.{probe.name}"
