@@ -34,7 +34,6 @@ from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
 from esb.engine import free_memory, gc_tuning
 from esb.engine.bus import Bus, open_bus
-from esb.engine.routing.spans import Tracer
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
@@ -52,7 +51,6 @@ from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
-from esb.plugin.extras import install_hint
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
 
@@ -309,7 +307,6 @@ async def _run_bus(
     for problem in check_rules(config, time.time()).errors:
         log.warning("the bus starts, but no change can be applied until this is solved: %s", problem)
     async with AsyncExitStack() as stack:
-        tracer = await _open_tracer(config, stack)
         bus = await stack.enter_async_context(
             open_bus(
                 config,
@@ -318,7 +315,6 @@ async def _run_bus(
                 counters=metrics,
                 workers=group,
                 adapt_config=adapt_config,
-                tracer=tracer,
             )
         )
         await close_interrupted(create_control_bus(bus))
@@ -357,18 +353,6 @@ async def _wait_for_sources(bus: Bus, stopping: asyncio.Event) -> None:
         if stopping.is_set() or not any(state.is_opening for state in bus.inbound.sources):
             return
         await asyncio.sleep(OPEN_POLL_S)
-
-
-async def _open_tracer(config: Config, stack: AsyncExitStack) -> Tracer | None:
-    """The tracer of `[bus.tracing]`. Without its packages the bus runs untraced."""
-    if config.bus.tracing is None:
-        return None
-    try:
-        from esb.features.tracing.otlp_tracer import open_tracer
-    except ImportError:
-        log.error("no spans are sent: tracing needs %s", install_hint("otel"))
-        return None
-    return await stack.enter_async_context(open_tracer(config, config.bus.tracing))
 
 
 def _watch_supervisor(loop: asyncio.AbstractEventLoop, stopping: asyncio.Event) -> None:

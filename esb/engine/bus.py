@@ -39,7 +39,6 @@ from esb.engine.pauses import Pauses
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
-from esb.engine.routing.spans import Tracer
 from esb.engine.running_config import RunningConfig
 from esb.engine.slots import Setup, Slots
 from esb.engine.staged.stage_context import StageContext
@@ -78,7 +77,6 @@ class Bus:
 
     def __init__(self, setup: Setup, workers: WorkerGroup | None) -> None:
         running, store, clock, tasks, slots = setup.running, setup.store, setup.clock, setup.tasks, setup.slots
-        tracer = slots.tracer
         self.parts, self.slots, self.is_test = setup.parts, slots, setup.is_test
         self.on_start: list[Callable[[], Awaitable[object]]] = []
         """Awaited in their order when the engine runs."""
@@ -136,7 +134,7 @@ class Bus:
             planning_wakeup=asyncio.Event(),
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
-            tracer=tracer,
+            wrap_stage=slots.wrap_stage,
             watchdog=self.watchdog,
         )
         self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster, staged)
@@ -159,10 +157,9 @@ class Bus:
             watchdog=self.watchdog,
             limits=self.cluster.limits,
             zone=services.zone,
-            tracer=tracer,
         )
         self.outbound = Outbound(
-            store, relay, delivery,
+            store, relay, delivery, slots,
             lanes=lanes, cluster=self.cluster, planners=self.planners, manager=LaneManager(tasks, store), staged=staged,
         )  # fmt: skip
         ingress = IngressContext(
@@ -176,10 +173,9 @@ class Bus:
             forwarding=self.cluster.forwarding,
             choose_planner=self.canary.choose_planner,
             send_unsaved=self._send_unsaved,
-            tracer=tracer,
         )
         self.inbound = Inbound(
-            ingress, running,
+            ingress, running, slots=slots,
             sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
             canary=self.canary, counters=self.counters, tasks=tasks, end_pause=self.pauses.end_route_pause,
         )  # fmt: skip
@@ -229,7 +225,6 @@ class Bus:
             "pruning": self._prune,
             "retain.space": store.check_space,
             "data quality figures": lambda: self.counters.save(store),
-            "the counts of callers": self.inbound.gates.counts.save,
             "the use of rows": self.row_uses.save,
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
@@ -344,7 +339,6 @@ async def open_bus(
     before_start: Callable[[Bus], None] | None = None,
     workers: WorkerGroup | None = None,
     adapt_config: Callable[[Config], Config] = lambda config: config,
-    tracer: Tracer | None = None,
 ) -> AsyncIterator[Bus]:
     """Runs a bus while the block runs, then drains it. `workers` are the processes that share the work on this machine.
     `adapt_config` changes each configuration that is loaded later in the way in which this one was changed.
@@ -377,7 +371,6 @@ async def open_bus(
         slots = Slots(
             counters=counters or NullCounters(),
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
-            tracer=tracer,
         )
         setup = Setup(RunningConfig(config, registry, services), store, clock, tasks, planners, slots, is_test)
         for block in call_hook(esb_slots, setup=setup):
@@ -402,4 +395,3 @@ async def open_bus(
             await bus.cluster.node.stop_publishing()
             await bus.counters.save(store)
             await bus.row_uses.save()
-            await bus.inbound.gates.counts.save()

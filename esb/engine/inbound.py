@@ -12,20 +12,19 @@ from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
-from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.ingress_context import ClosableAccept, Entrance, IngressContext
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.engine.metrics import NullCounters, QualityCounters
 from esb.engine.pauses import PauseState
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.running_config import RunningConfig
+from esb.engine.slots import Slots
 from esb.engine.staged.store import step_requests
 from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
-from esb.features.caller_limits.gate import Gate
-from esb.features.caller_limits.gates import Gates
 from esb.features.canary.canary_slot import CanarySlot
 from esb.features.cluster.nodes.member_list import has_name
 from esb.message.source_names import source_name, source_number
@@ -49,12 +48,11 @@ class Inbound:
         cluster: Cluster,
         canary: CanarySlot,
         counters: QualityCounters,
+        slots: Slots,
         tasks: Tasks,
         end_pause: Callable[[SourceState], None],
     ) -> None:
         self.sources = sources
-        workers = cluster.workers
-        self.gates = Gates(context, workers.folder, workers.own_folder is not None, running.services.zone)
         self._context = context
         self._running = running
         self._planners = planners
@@ -62,6 +60,7 @@ class Inbound:
         self._cluster = cluster
         self._canary = canary
         self._counters = counters
+        self._slots = slots
         self._tasks = tasks
         self._end_pause = end_pause
 
@@ -91,10 +90,9 @@ class Inbound:
         state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
         self.sources.append(state)
 
-    def _acceptor_for_source(self, state: SourceState) -> Acceptor | Gate:
-        acceptor = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name)
+    def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:
         route = self._running.config.routes.get(state.route.name, state.route)
-        return self.gates.guard(state.name, route, state.spec, acceptor)
+        return self._make_acceptor(route.name, state.spec.reply, self._context, state.name, (route, state.spec))
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
         """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""
@@ -108,14 +106,26 @@ class Inbound:
         while await store.query(ordering.has_open_up_to, sorted(planner.route.targets), last):
             await self._context.clock.sleep(ORDER_POLL_S)
 
-    def _make_acceptor(self, route: str, reply: ReplySpec, context: IngressContext, name: str = "") -> Acceptor:
+    def _make_acceptor(
+        self,
+        route: str,
+        reply: ReplySpec,
+        context: IngressContext,
+        name: str = "",
+        specs: tuple[RouteSpec, SourceSpec] | None = None,
+    ) -> ClosableAccept:
         if source_number(name, route):
             context = replace(context, counters=self._counters.for_source(name))
+        name = name or source_name(route, 0)
         # Events of a topic have no sender who could get an error.
-        can_reject = (name or source_name(route, 0)) not in self._subscriptions.sources
-        return Acceptor(route, self._planners.current, reply, replace(context, can_reject=can_reject), name)
+        can_reject = name not in self._subscriptions.sources
+        context = replace(context, can_reject=can_reject, stages=self._slots.accept_stages(route))
+        accept: ClosableAccept = Acceptor(route, self._planners.current, reply, context, name)
+        for wrap in self._slots.wrap_accept:
+            accept = wrap(accept, Entrance(route, name, self._context, specs))
+        return accept
 
-    def acceptor_for_worker(self, route: str, source: str) -> Acceptor:
+    def acceptor_for_worker(self, route: str, source: str) -> ClosableAccept:
         """Accepts messages that another worker received. Raises KeyError for a route that does not run."""
         sources = self._running.config.routes[route].sources
         replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
@@ -124,7 +134,7 @@ class Inbound:
             context = replace(context, choose_planner=partial(self._canary.choose_planner, compared=True))
         return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
 
-    def acceptor_for_bus(self, route: str, name: str) -> Acceptor:
+    def acceptor_for_bus(self, route: str, name: str) -> ClosableAccept:
         """Accepts the messages that the bus itself sends to a route."""
         return self._make_acceptor(route, ReplySpec(), self._context, name)
 

@@ -19,6 +19,7 @@ from esb.engine.delivery.outbox_relay import OutboxRelay
 from esb.engine.lane_manager import LaneManager
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.slots import Slots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.features.cluster.nodes.key_routing import KeyOwnerSender, is_owner_target
@@ -35,6 +36,7 @@ class Outbound:
         store: Store,
         relay: OutboxRelay,
         context: LaneContext,
+        slots: Slots,
         *,
         lanes: dict[str, Lane],
         cluster: Cluster,
@@ -48,6 +50,7 @@ class Outbound:
         self.moved_targets: Mapping[str, str] = {}
         self._store = store
         self._context = context
+        self._slots = slots
         self._cluster = cluster
         self._planners = planners
         self._staged = staged
@@ -68,7 +71,7 @@ class Outbound:
             key_owner = KeyOwnerSender(self._store, self._planners.current, self._staged, source.owns_key)
         return make_lane(
             spec, config, services, source.queue, context,
-            lanes=self.lanes, has_journal=source.is_local, key_owner=key_owner,
+            slots=self._slots, lanes=self.lanes, has_journal=source.is_local, key_owner=key_owner,
         )  # fmt: skip
 
     def add_lane(self, lane: Lane) -> None:

@@ -10,10 +10,12 @@ from msgspec import Struct, field
 
 from esb.clock import Clock
 from esb.config.model import Config
+from esb.engine.delivery.grouping import Grouping
+from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
 from esb.engine.metrics import Counters
 from esb.engine.routing.plan_registry import PlanRegistry
-from esb.engine.routing.spans import Tracer
 from esb.engine.running_config import RunningConfig
+from esb.engine.staged.stage_context import WrapStage
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 
@@ -48,7 +50,14 @@ class Slots(Struct, kw_only=True):
     """Counts messages and attempts. A feature wraps the counters that it finds here."""
     adapt_config: Callable[[Config], Config]
     """Changes each configuration that is loaded later in the way in which the first one was changed."""
-    tracer: Tracer | None = None
+    wrap_accept: list[Callable[[ClosableAccept, Entrance], ClosableAccept]] = []
+    """Each may put a wrapper in front of an acceptor. The last wrapper gets a message first."""
+    accept_stages: Callable[[str], AcceptStages] = lambda route: AcceptStages()
+    """Returns the object that stands around the plan and the commit of a route's messages."""
+    wrap_stage: WrapStage | None = None
+    """Stands around each step of the staged work on a stored message."""
+    wrap_grouping: list[Callable[[Grouping], Grouping]] = []
+    """Each stands around the attempts of a lane, which is then not pipelined."""
 
 
 class Setup(Struct, frozen=True):

@@ -24,6 +24,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes
 from esb.engine.store.startup import count_crashes
+from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.features.cluster.store import broker_sent, cluster_keys
 from esb.features.cluster.store.cluster_keys import ClusterKey
 from esb.features.drafts import queries as drafts
@@ -139,7 +140,7 @@ async def send_round(bus: Harness, name: str) -> None:
     )
     bus.bus.outbound.wake()
     await bus.settled()
-    bus.bus.inbound.gates.counts.count("route.orders", name, "", True)
+    bus.bus.parts[CallerCounts].count("route.orders", name, "", True)
     await store.clear_pause("route", name)
     await store.set_pause("route", str(int(name) + 1), reason="night")
     for half in "ab":

@@ -16,7 +16,6 @@ from esb.engine.delivery.flow_control import PauseStore
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.routing.spans import Tracer
 from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.store import Store
 from esb.message.masking import Mask
@@ -114,7 +113,6 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     limits: TargetLimits
     keeps_sent: Callable[[str], bool]
     zone: tzinfo = UTC
-    tracer: Tracer | None = None
 
 
 def replies_of(config: Config) -> dict[str, ReplySpec]:

@@ -22,9 +22,9 @@ from esb.engine.delivery.sender import DirectSender, Sender
 from esb.engine.delivery.target_group import TargetGroup
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.routing.component_services import BusServices
+from esb.engine.slots import Slots
 from esb.features.counters.numbering import Numberer
 from esb.features.shadow.shadow_comparison import answer_reader
-from esb.features.tracing.attempt_spans import TracedGrouping
 from esb.plugin import blocking_adapter
 
 
@@ -35,6 +35,7 @@ def make_lane(
     queue: DeliveryQueue,
     context: LaneContext,
     *,
+    slots: Slots,
     lanes: Mapping[str, Lane],
     has_journal: bool,
     key_owner: Sender | None = None,
@@ -57,7 +58,7 @@ def make_lane(
             settings, flow, connection, builder, context.store, lanes=lanes, has_journal=has_journal
         )
     grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
-    if key_owner is None and _may_pipeline(spec, context):
+    if key_owner is None and not slots.wrap_grouping and _may_pipeline(spec, context):
         grouping = PipelinedDeliveries(
             queue, sender, connection, builder, concurrency=spec.concurrency, needs_numberer=numberer.applies_to,
             must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
@@ -70,15 +71,15 @@ def make_lane(
             queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
             spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, numberer=numberer,
         )  # fmt: skip
-    if context.tracer is not None and key_owner is None:
-        grouping = TracedGrouping(grouping, context.tracer)
+    for wrap in slots.wrap_grouping if key_owner is None else ():
+        grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
     return Lane(settings, connection, flow, grouping, outcomes, context, numberer=numberer)
 
 
 def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
-    """Whether the deliveries of a target may be pipelined: no limit, group or tracer needs them one by one."""
-    if not spec.component.trusted or spec.members or spec.limit is not None or context.tracer is not None:
+    """Whether the deliveries of a target may be pipelined: no limit or group needs them one by one."""
+    if not spec.component.trusted or spec.members or spec.limit is not None:
         return False
     return "appends" in spec.traits or (isinstance(context.limits, LocalLimits) and spec.concurrency >= MIN_CONCURRENCY)

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -20,7 +20,6 @@ from esb.engine.ingress.reply_waiter import ReplyWaiter
 from esb.engine.ingress.send_first import FirstSender
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance
 from esb.errors import EsbError, StoreError
-from esb.features.tracing.accept_spans import AcceptSpans
 from esb.message.source_names import source_name
 from esb.plugin.interfaces import Accepted, Incoming
 
@@ -41,24 +40,20 @@ class Acceptor:
         self._find_planner = find_planner
         self._context = context
         self._is_alone = isinstance(context.forwarding, NoForwarding)
-        self._spans = None if context.tracer is None else AcceptSpans(context.tracer, route, name)
-        self._preparer = Preparer(route, name, find_planner, context, self._spans, waiter is not None)
-        self._committer = Committer(route, name, self._preparer, context, self._spans, waiter)
+        self._preparer = Preparer(route, name, find_planner, context, waiter is not None)
+        self._committer = Committer(route, name, self._preparer, context, waiter)
         self._first_sender = FirstSender(self._committer, context)
 
     def close(self) -> None:
         """Refuses all further messages: the source was given up, and another one may run in its place."""
         self._preparer.is_closed = True
 
-    def __call__(self, message: Incoming, /) -> Coroutine[Any, Any, Accepted]:
+    async def __call__(self, message: Incoming, /) -> Accepted:
         """Accepts a message: it is on disk when this returns.
 
         Raises Busy or Closing when it cannot be accepted now, a MessageError when it is refused permanently, and
         StoreError when it may or may not be stored.
         """
-        return self._accept(message) if self._spans is None else self._spans.accept(message, self._accept)
-
-    async def _accept(self, message: Incoming) -> Accepted:
         worker = self._context.forwarding.owner_before_planning(self._route, message)
         if worker is not None:
             return await self._committer.forward_one(worker, message)
@@ -74,18 +69,13 @@ class Acceptor:
             self._context.counters.refused(self._route, error.code)
             raise
 
-    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        """Accepts several messages: planned concurrently, accepted in their order in one commit. Returns their results
-        in order."""
-        return await (self._many(messages) if self._spans is None else self._spans.accept_many(messages, self._many))
-
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
         """Like `many`, but commits only when `earlier` has returned, and passes on its error. Small messages are
         planned meanwhile, so that a source can plan one batch while the store writes the one before."""
         planner = self._find_planner(self._route)
-        is_planned_ahead = self._spans is None and self._stays_here(messages) and self._preparer.plans_at_once(messages)
+        is_planned_ahead = self._stays_here(messages) and self._preparer.plans_at_once(messages)
         if not is_planned_ahead:
             await earlier()
             return await self.many(messages)
@@ -111,7 +101,9 @@ class Acceptor:
             return False
         return all(forwarding.owner_before_planning(self._route, message) is None for message in messages)
 
-    async def _many(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        """Accepts several messages: planned concurrently, accepted in their order in one commit. Returns their results
+        in order."""
         if self._is_alone:
             return await self._accept_all(messages)
         indexes: dict[int | None, list[int]] = defaultdict(list)
@@ -154,7 +146,7 @@ class Acceptor:
         """Accepts a batch that keeps its order, although several workers own its messages. No target needs their order:
         such a route has one owner. The positions are saved after the commits, up to the first message that is not
         stored. The messages behind that one count as refused; those that are stored come again as duplicates."""
-        results = await self._many(
+        results = await self.many(
             [replace(item, in_order=False, position=item.position and SAVED_ELSEWHERE) for item in messages]
         )
         offsets: dict[str, int] = {}

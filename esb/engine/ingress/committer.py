@@ -19,7 +19,6 @@ from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, St
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.engine.store.store import body_files, has_large_bodies
 from esb.errors import Closing, Conflict, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError
-from esb.features.tracing.accept_spans import AcceptSpans
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 
 _OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
@@ -41,36 +40,28 @@ class Committer:
     """Commits the messages of the source `name`. `reply_waiter` is set where senders wait for more than the commit."""
 
     def __init__(
-        self,
-        route: str,
-        name: str,
-        preparer: Preparer,
-        context: IngressContext,
-        spans: AcceptSpans | None,
-        reply_waiter: ReplyWaiter | None,
+        self, route: str, name: str, preparer: Preparer, context: IngressContext, reply_waiter: ReplyWaiter | None
     ) -> None:
         self._route = route
         self._name = name
         self._preparer = preparer
         self._context = context
         self._store = context.store
-        self._spans = spans
+        self._stages = context.stages
         self._reply_waiter = reply_waiter
 
     async def commit(self, message: Incoming, acceptance: Acceptance, started: float) -> Accepted:
         """Commits a planned message: here, or at the worker that owns its idempotency key."""
-        context, spans = self._context, self._spans
-        worker = context.forwarding.owner_after_planning(self._route, message, acceptance.key)
+        worker = self._context.forwarding.owner_after_planning(self._route, message, acceptance.key)
         if worker is not None:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
-            commit = self._store.accept(acceptance)
-            stored = await (commit if spans is None else spans.stage("commit", message, commit))
+            stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
             if message.on_stored is not None:
                 message.on_stored()
             return self._result(message, acceptance, stored, started, None)
         waiting = self._reply_waiter.commit(acceptance, message.on_stored)
-        stored, reply = await (waiting if spans is None else spans.stage("reply", message, waiting))
+        stored, reply = await self._stages.stage("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)
 
     async def commit_all(
@@ -93,7 +84,7 @@ class Committer:
 
     def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
-        if self._reply_waiter is not None or self._spans is not None:
+        if self._reply_waiter is not None or self._stages.are_separate:
             return False
         find_owner = self._context.forwarding.owner_after_planning
         for message, item in zip(messages, prepared, strict=True):
@@ -238,8 +229,8 @@ class Committer:
         first = len(results)
         run, quarantined = await self._make_ready(messages, prepared, first, started)
         commits = self._store.enqueue_in_order(run)
-        if self._spans is not None:
-            stages = (self._spans.stage("commit", *pair) for pair in zip(messages[first:], commits, strict=False))
+        if self._stages.are_separate:
+            stages = (self._stages.stage("commit", *pair) for pair in zip(messages[first:], commits, strict=False))
             await asyncio.gather(*stages, return_exceptions=True)
         try:
             for at, (acceptance, commit) in enumerate(zip(run, commits, strict=True), first):

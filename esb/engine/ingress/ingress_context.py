@@ -3,21 +3,45 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
 from esb.clock import Clock
+from esb.config.model import RouteSpec, SourceSpec
 from esb.engine.ingress.forwarding import Forwarding, NoForwarding
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.routing.spans import Tracer
+from esb.engine.store.records import Acceptance
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.message.message import Message
 from esb.plugin.interfaces import Incoming, PlanResult
+from esb.plugin.sources import PipelinedAccept
 from esb.plugin.watchdog import Watchdog
+
+T = TypeVar("T")
+
+
+class ClosableAccept(PipelinedAccept, Protocol):
+    """An `Acceptor`, or a wrapper in front of one."""
+
+    def close(self) -> None:
+        """Refuses all further messages."""
+
+
+class AcceptStages:
+    """Stands around the stages of accepting a message. This one does nothing."""
+
+    are_separate = False
+    """Each message of a batch must pass each stage by itself."""
+
+    def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Awaitable[Acceptance]:
+        return planning
+
+    def stage(self, stage: str, message: Incoming, work: Awaitable[T]) -> Awaitable[T]:
+        return work
 
 
 class IngressCounters(Protocol):
@@ -48,12 +72,22 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     has_shared_keys: Callable[[str], bool] = lambda route: False
     """Returns whether other nodes may own the idempotency keys of a route."""
     choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
-    """Returns the planner of the canary, where it plans this message."""
+    """Returns the planner of a message, which may belong to a configuration on trial."""
     send_unsaved: SendUnsaved = lambda rows: False
     can_reject: bool = True
     """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
-    tracer: Tracer | None = None
+    stages: AcceptStages = AcceptStages()
 
     def may_reject(self, message: Incoming) -> bool:
         """Whether an invalid message is left with its sender. The position of a later message would pass it."""
         return self.can_reject and message.can_reject and message.position is None
+
+
+class Entrance(Struct, frozen=True):
+    """The place at which an acceptor takes messages."""
+
+    route: str
+    name: str
+    context: IngressContext
+    specs: tuple[RouteSpec, SourceSpec] | None
+    """Set for a source; None for the admin API, another worker and the bus itself."""

@@ -19,7 +19,6 @@ from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.features.cluster.store.cluster_keys import KEY_PENDING
-from esb.features.tracing.accept_spans import AcceptSpans
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.source_names import SOURCE_KEY, source_number
@@ -67,13 +66,7 @@ class Preparer:
     than the commit. `is_closed`: the source was given up."""
 
     def __init__(
-        self,
-        route: str,
-        name: str,
-        find_planner: FindPlanner,
-        context: IngressContext,
-        spans: AcceptSpans | None,
-        waits_for_reply: bool,
+        self, route: str, name: str, find_planner: FindPlanner, context: IngressContext, waits_for_reply: bool
     ) -> None:
         self._route = route
         self._owner = f"route {route}"
@@ -82,7 +75,7 @@ class Preparer:
         self._last_planner = find_planner(route)
         self._context = context
         self._store = context.store
-        self._spans = spans
+        self._stages = context.stages
         self._waits_for_reply = waits_for_reply
         self._source_fields = {SOURCE_KEY: name} if source_number(name, route) else {}
         self._huge_turn = asyncio.Lock()
@@ -101,7 +94,7 @@ class Preparer:
                 planning = self._plan_from_file(planner, incoming, body, now)
             else:
                 planning = self._plan(planner, incoming, body, body.data, now)
-            return await (planning if self._spans is None else self._spans.plan(incoming, planning))
+            return await self._stages.plan(incoming, planning)
         except BaseException:
             if body.file is not None:  # no row will name it, and a sender that tries again would fill the disk
                 self._store.bodies.remove([body.file])
@@ -143,8 +136,8 @@ class Preparer:
         return prepared[:first] + [prepared[first]] * (count - first)
 
     def _count_together(self, messages: Sequence[Incoming]) -> int:
-        """How many of these small messages are planned together. Traced and urgent ones are planned alone."""
-        if self._spans is not None or any(message.urgent for message in messages):
+        """How many of these small messages are planned together. Urgent ones are planned alone."""
+        if self._stages.are_separate or any(message.urgent for message in messages):
             return 1
         largest = max([len(cast(bytes, message.body)) for message in messages], default=0)
         return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
@@ -210,7 +203,7 @@ class Preparer:
         items = [item for item in begun if isinstance(item, Planning)]
         self._plan_in_stages([item for item in items if not item.planner.route.blocking])
         for item in items:
-            # Without a result: a canary, or a new configuration, has steps that block.
+            # Without a result: a configuration that is new or on trial has steps that block.
             if item.result is None or isinstance(item.result, NotReady):
                 [item.result] = await asyncio.gather(self._run_planner(item), return_exceptions=True)
                 if isinstance(item.result, NotReady):

@@ -15,12 +15,11 @@ from esb.clock import Clock, sleep_or_event
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.policies.opening_hours import OpeningHours
 from esb.engine.ingress.accepted_format import RouteFormat
-from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.routing.compiled_route import first_read_encoding
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.errors import EsbError, describe
-from esb.features.caller_limits.gate import Gate
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.interfaces import Share, Source
@@ -83,7 +82,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     config: Callable[[], Config]
     planner: Callable[[str], Planner | None]
     end_pause: Callable[[SourceState], None]
-    make_acceptor: Callable[[SourceState], Acceptor | Gate]
+    make_acceptor: Callable[[SourceState], ClosableAccept]
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
 
@@ -231,7 +230,7 @@ def _sibling_options(state: SourceState, config: Config) -> list[object]:
     return [spec.options for name, _, spec in sources_of(config) if name != state.name and spec.component.name == kind]
 
 
-async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: Acceptor | Gate) -> None:
+async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: ClosableAccept) -> None:
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(
@@ -260,7 +259,7 @@ def _is_foreign(state: SourceState, source: Source) -> bool:
     return not state.spec.component.trusted or AdapterMembers.of(source).foreign
 
 
-async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: Acceptor | Gate) -> None:
+async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: ClosableAccept) -> None:
     state.has_failed = True  # a source that works ends only by its cancellation
     try:
         running = source.run(acceptor)

@@ -1,5 +1,5 @@
 """The interface to a tracing system. Trace contexts are W3C headers, so that they are stored with a message and reach
-other nodes with it. A bus without tracing has no `Tracer`, and its parts then call nothing here."""
+other nodes with it."""
 
 from __future__ import annotations
 

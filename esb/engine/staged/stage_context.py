@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.spans import Tracer, ending
-from esb.engine.staged.resume import OWNED_FOLD
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.records import OpenMessage, Progress, StoredDelivery
-from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightBlock
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.stages import Stage
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
@@ -23,7 +21,7 @@ from esb.errors import BodyDamaged, NotReady, StoreError, describe
 from esb.plugin.interfaces import Codec
 from esb.plugin.watchdog import Watchdog
 
-_SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
+WrapStage = Callable[[AbstractContextManager[None], OpenMessage], AbstractContextManager[None]]
 
 
 class PlannerFinder(Protocol):
@@ -37,7 +35,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     """The dependencies of the tasks that process staged messages.
 
     `is_stopped`: whether only this machine cannot run a route, so that its messages wait. `current_planners`: the
-    planners that a route's new messages are planned with, of the running configuration and of a canary. `json`: the
+    planners that a route's new messages are planned with, of the running configuration and one on trial. `json`: the
     codec for stored parts and items. `enqueue`: passes new deliveries to their lanes. `wait_for_lanes`: lets
     the lanes of these targets catch up; False when they are too slow for that. `send_unsaved`: passes deliveries
     without rows to their lanes, if all of these can send them now. The events wake the tasks:
@@ -56,7 +54,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     aggregation_wakeup: asyncio.Event
     request_wakeup: asyncio.Event
     watchdog: Watchdog
-    tracer: Tracer | None = None
+    wrap_stage: WrapStage | None = None
 
     def wake_for(self, stages: Iterable[str]) -> None:
         """Wakes the tasks that continue messages at these stages."""
@@ -112,7 +110,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
         """Records in the journal that this message is being planned, and how far it has come. After a crash the next
         start knows the suspect; a message that advanced between two crashes is not to blame."""
         block = self.store.inflight.track("claim", work_id(row, parts_done))
-        return block if self.tracer is None else _in_span(block, self.tracer, row)
+        return block if self.wrap_stage is None else self.wrap_stage(block, row)
 
     def count_crashes(self, row: OpenMessage, parts_done: int = 0) -> int:
         """How often the process crashed while this message was being planned."""
@@ -122,14 +120,6 @@ class StageContext(Struct, frozen=True, kw_only=True):
         """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
         await self.store.forget_crashes(work_id(row, parts_done))
         return f"poison: the process died {crashes} times while this message was planned"
-
-
-@contextmanager
-def _in_span(block: InflightBlock, tracer: Tracer, row: OpenMessage) -> Iterator[None]:
-    name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
-    attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
-    with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
-        yield
 
 
 def is_poison(crashes: int) -> bool:

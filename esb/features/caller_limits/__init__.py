@@ -1,1 +1,28 @@
 """Limits, quotas and versions for the callers of a source."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.engine.bus import Bus
+
+
+@hook
+@asynccontextmanager
+async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    from esb.features.caller_limits.caller_counts import CallerCounts
+    from esb.features.caller_limits.gates import guard
+
+    counts = bus.parts.add(CallerCounts(bus.store, bus.clock))
+    bus.slots.wrap_accept.append(partial(guard, bus, bus.services.zone))
+    bus.maintenance.add("the counts of callers", counts.save)
+    try:
+        yield
+    finally:
+        await counts.save()

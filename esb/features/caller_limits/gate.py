@@ -14,9 +14,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.config.model import SourceSpec
-from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.committer import refuse_rest
-from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
 from esb.features.caller_limits.caller_counts import CountCall
 from esb.features.caller_limits.caller_limits import CallerLimits, caller_key
@@ -56,7 +55,7 @@ class Gate:
         self,
         route: str,
         spec: SourceSpec,
-        acceptor: Acceptor,
+        acceptor: ClosableAccept,
         limits: CallerLimits | None,
         count_call: CountCall,
         context: IngressContext,

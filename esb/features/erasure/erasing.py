@@ -21,6 +21,7 @@ from esb.config.sections.part_keys import part_keys
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow
 from esb.errors import StoreError, counted
+from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.features.erasure.erasures import Outcome
 from esb.features.erasure.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
 from esb.features.erasure.store import erasure, remains, traces
@@ -156,7 +157,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
     effects.queued.update(outcome.under_way)
     if control.bus is not None:
         with suppress(StoreError):  # the maintenance reports it
-            await control.bus.inbound.gates.counts.save()
+            await control.bus.parts[CallerCounts].save()
     left = await control.query(remains.find_remains, subject) | await _list_unsearched(control, subject.name)
     return {
         **await _describe(control, subject, outcome.plan, effects),

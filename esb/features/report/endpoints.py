@@ -16,6 +16,7 @@ from esb.engine.ingress.source_runner import sources_of
 from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
 from esb.errors import StoreError
 from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
+from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.features.caller_limits.caller_days import Calls, read_calls
 from esb.features.cluster.nodes.key_routing import is_owner_target
 from esb.features.report.period_figures import (
@@ -177,7 +178,7 @@ def _incident_json(item: AlertIncident) -> ReportedIncident:
 async def _report_callers(control: ControlBus, since: int) -> list[CallerJson]:
     if control.bus is not None:
         with suppress(StoreError):  # a report is wanted on a full disk too
-            await control.bus.inbound.gates.counts.save()
+            await control.bus.parts[CallerCounts].save()
     sources = {name: spec for name, _, spec in sources_of(control.config)}
     calls: Mapping[tuple[str, str, str], Calls] = await control.query(read_calls, since)
     sunsets = version_sunsets(control.config.folder / "contracts") if calls else {}

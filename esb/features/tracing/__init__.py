@@ -1,1 +1,43 @@
-"""Spans for an OpenTelemetry receiver (`[bus.tracing]`)."""
+"""Spans for an OpenTelemetry receiver (`[bus.tracing]`). Without the extra `otel` the bus runs untraced."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.engine.routing.spans import Tracer
+    from esb.engine.slots import Setup, Slots
+
+
+@hook
+def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
+    config = setup.running.config
+    if config.bus.tracing is None or setup.is_test:
+        return None
+    try:
+        from esb.features.tracing.otlp_tracer import open_tracer
+    except ImportError:
+        from esb.plugin.extras import install_hint
+
+        logging.getLogger("esb").error("no spans are sent: tracing needs %s", install_hint("otel"))
+        return None
+    return _fill_slots(setup.slots, open_tracer(config, config.bus.tracing))
+
+
+@asynccontextmanager
+async def _fill_slots(slots: Slots, opening: AbstractAsyncContextManager[Tracer]) -> AsyncIterator[None]:
+    from esb.features.tracing.accept_spans import TracedAccept, TracedStages, trace_stage
+    from esb.features.tracing.attempt_spans import TracedGrouping
+
+    async with opening as tracer:
+        slots.wrap_accept.append(partial(TracedAccept, tracer))
+        slots.accept_stages = partial(TracedStages, tracer)
+        slots.wrap_stage = partial(trace_stage, tracer)
+        slots.wrap_grouping.append(partial(TracedGrouping, tracer=tracer))
+        yield

@@ -5,21 +5,17 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from esb import Accept, Accepted, Busy, Incoming, Position, Problem, StoreError
-from esb.config.loader import load
-from esb.engine.bus import open_bus
 from esb.engine.store import write_queue
 from esb.engine.store.outbox import lifecycle
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.store import Store
-from esb.plugin.registry import load_plugins
-from esb.testing.harness import Harness, open_harness, write_config
+from esb.testing.harness import Harness, open_harness
 
 BROKEN = Problem("M200", "the transfer broke off")
 SOURCE = "route.orders"
@@ -171,33 +167,6 @@ async def test_a_message_that_is_read_again_is_not_parked_as_a_duplicate_of_its_
         for _ in range(2):
             await acceptor(bus).many(records(range(2)))
         assert (await count_rows(bus, "message"), await delivered(bus)) == (2, [0, 1])
-
-
-class RecordedSpans:
-    """A tracer that is its own span."""
-
-    def __init__(self) -> None:
-        self.headers: dict[str, str] = {}
-        self.names: list[str] = []
-
-    def start(self, name: str, *arguments: object, **options: object) -> RecordedSpans:
-        self.names.append(name)
-        return self
-
-    def add(self, attributes: object) -> None:
-        return
-
-    def end(self, error_type: str = "") -> None:
-        return
-
-
-async def test_a_traced_batch_has_its_spans_and_its_position(tmp_path: Path) -> None:
-    registry, tracer = load_plugins(), RecordedSpans()
-    config = load(write_config(tmp_path, CONFIG, {}), registry)
-    async with open_bus(config, registry, durable=False, tracer=tracer) as bus:
-        accept = bus.inbound.acceptor_for_worker("orders", SOURCE)
-        assert kinds(await accept.many([record(0), replace(record(1), problem=BROKEN), record(2)])) == [Accepted] * 3
-        assert (await bus.services.positions(SOURCE), tracer.names.count("commit orders")) == ({"0": 2}, 3)
 
 
 @pytest.mark.parametrize("count", [3000, pytest.param(1_000_000, marks=pytest.mark.soak)])

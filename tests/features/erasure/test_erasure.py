@@ -19,6 +19,7 @@ from esb.admin.store import dead_letters, journal_check, message_queries
 from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.sqlite import purge
+from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"
@@ -251,7 +252,7 @@ async def test_a_body_file_that_cannot_be_removed_is_named_in_the_receipt(tmp_pa
 async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: Path, encrypt: str) -> None:
     text = small(f'about = "also for {ANN}-id"').replace("[defaults]", f"{encrypt}[defaults]")
     async with open_subject_bus(tmp_path, text, {"key": "k" * 40}) as bus:
-        bus.bus.inbound.gates.counts.count("orders", f"{ANN}-id", "", True)
+        bus.bus.parts[CallerCounts].count("orders", f"{ANN}-id", "", True)
         await bus.bus.store.set_pause("route", "other", reason=f"call of {ANN}-id")
         await bus.bus.store.write(lambda it: log_action(it, OperatorAction(what="note"), f"{ANN}-id"))
         bus.targets["erp"].answer(Rejected(f"{ANN}-id has this address"))

@@ -44,9 +44,6 @@ async def test_the_receiver_is_checked_by_ca_alone_on_every_python(
         text = CONFIG.replace("URL", receiver.url.replace("http:", "https:")).replace("CA", ca)
         config = load(write_config(tmp_path, text, {}), registry)
         assert config.bus.tracing is not None
-        async with (
-            otlp_tracer.open_tracer(config, config.bus.tracing) as tracer,
-            open_bus(config, registry, tracer=tracer) as bus,
-        ):
+        async with open_bus(config, registry) as bus:
             await bus.inbound.inject("orders", Incoming(body=b"{}"))
     assert bool(receiver.spans("accept")) == is_trusted

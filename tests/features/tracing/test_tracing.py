@@ -21,10 +21,9 @@ from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import block_until, until
 
-from esb import Incoming, Invalid
+from esb import Accepted, Incoming, Invalid, Position, Problem
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
-from esb.features.tracing.otlp_tracer import open_tracer
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 
@@ -58,7 +57,7 @@ async def traced(folder: Path, text: str) -> AsyncIterator[Bus]:
     registry = load_plugins()
     config = load(write_config(folder, text, {}), registry)
     assert config.bus.tracing is not None
-    async with open_tracer(config, config.bus.tracing) as tracer, open_bus(config, registry, tracer=tracer) as bus:
+    async with open_bus(config, registry) as bus:
         yield bus
 
 
@@ -287,3 +286,15 @@ def test_check_names_the_missing_extra(tmp_path: Path, receiver: Receiver, monke
         "E204 tracing needs a package that is not installed; pip install 'opentelemetry-exporter-otlp-proto-http>=1.38' 'opentelemetry-sdk>=1.38' 'requests>=2.32.5' 'urllib3>=2'"
         in output.output
     )
+
+
+async def test_a_traced_batch_has_its_spans_and_its_position(tmp_path: Path, receiver: Receiver) -> None:
+    records = [
+        Incoming(body=b"{}", source_id=f"0:{offset}", position=Position("0", offset), problem=problem)
+        for offset, problem in enumerate([None, Problem("M200", "the transfer broke off"), None])
+    ]
+    async with traced(tmp_path, config_text(receiver, TO_FILES)) as bus:
+        results = await bus.inbound.acceptor_for_worker("orders", "route.orders").many(records)
+        assert [type(result) for result in results] == [Accepted] * 3
+        assert await bus.services.positions("route.orders") == {"0": 2}
+    assert len(receiver.spans("commit orders")) == 3

@@ -29,6 +29,7 @@ from esb.admin.store_access import writable_access
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.lint.review_days import check_source_sunsets
+from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.features.caller_limits.caller_days import MAX_ROWS_A_DAY, read_calls
 from esb.features.report.endpoints import report_period
 from esb.features.report.report_history import list_callers
@@ -195,7 +196,7 @@ async def test_the_report_names_who_calls_which_version_and_adds_up_over_workers
 
 async def test_the_counts_of_very_many_callers_stay_bounded_and_complete(tmp_path: Path):
     async with running(tmp_path) as client:
-        bus, counts = client.bus.bus, client.bus.bus.inbound.gates.counts
+        bus, counts = client.bus.bus, client.bus.bus.parts[CallerCounts]
         for turn in range(2):
             for number in range(1500):
                 counts.count("route.free", f"{turn} {number}", "", True)
