@@ -13,6 +13,7 @@ from esb.clock import Clock
 from esb.config.model import Config, ReplySpec
 from esb.engine.delivery.target_limits import LocalLimits, TargetLimits
 from esb.engine.ingress.forwarding import Forwarding, NoForwarding
+from esb.engine.peers import Notice
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.source_placement import SourcePlacement
@@ -29,7 +30,6 @@ from esb.engine.standalone import (
 from esb.engine.store.store import Store
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.cluster.rabbitmq.control_messages import Notice
 from esb.features.counters.counter_owner import CounterClient, CounterOwner, LocalOwner, WorkerOwner
 from esb.features.workers.message_forwarding import MessageForwarding
 from esb.features.workers.news_socket import NewsSocket

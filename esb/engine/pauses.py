@@ -12,13 +12,13 @@ from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.engine.delivery.flow_control import BY_TIME, Pause, PauseStore
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
+from esb.engine.peers import Notice
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
 from esb.engine.store.outbox.engine_queries import past_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
-from esb.features.cluster.rabbitmq.control_messages import Notice
 
 LAST_WORDS_FILE = "ended-for"
 """The file in the store's folder that names the target or route for which the watchdog ended the process."""

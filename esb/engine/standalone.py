@@ -26,6 +26,7 @@ from esb.config.model import TargetSpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LocalOutcomes
 from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.peers import NodeReplies, Notice
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.aggregates import GroupKey
@@ -37,8 +38,7 @@ from esb.errors import Busy, EsbError
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.lane_source import LaneSource
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
-from esb.features.cluster.nodes.membership import Membership, NodeReplies
-from esb.features.cluster.rabbitmq.control_messages import Notice
+from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.store import broker_sent, cluster_keys, members
 from esb.features.workers.ownership import Ownership
 from esb.features.workers.worker_group import WorkerGroup

@@ -21,8 +21,8 @@ from esb.config.locations import bus_data_folder
 from esb.engine.store import journal_chain
 from esb.engine.store.journal_chain import Link, Record
 from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
-from esb.features.workers.retired_stores import RETIRED_FOLDER
 
 T = TypeVar("T")
 

@@ -20,6 +20,7 @@ from esb.admin.serializers import to_plain
 from esb.clock import sleep_or_event
 from esb.config.model import Config
 from esb.engine.bus import Bus
+from esb.engine.peers import Disconnected
 from esb.engine.store.sqlite.locations import SOCKET_NAME, find_stores, worker_folder
 from esb.errors import Busy, EsbError, describe
 from esb.features.alerts import alert_incidents
@@ -30,7 +31,6 @@ from esb.features.alerts.notification import describe_incident
 from esb.features.alerts.records import AlertIncident, Finding, FindingKey, Notice, list_forgotten, read_incidents
 from esb.features.alerts.trends import Trends
 from esb.features.cluster.cluster_query import ClusterQuery, find_endpoint
-from esb.features.cluster.rabbitmq.interfaces import Disconnected
 
 log = logging.getLogger("esb.alerts")
 

@@ -11,13 +11,12 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.policies.canary_limits import Evidence
+from esb.engine.peers import Disconnected, Notice
 from esb.engine.standalone import AnyMembership
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.tasks import Tasks
 from esb.errors import DecodeError
 from esb.features.canary.canary_trial import CanaryTrial, TrialGroup
-from esb.features.cluster.rabbitmq.control_messages import Notice
-from esb.features.cluster.rabbitmq.interfaces import Disconnected
 
 log = logging.getLogger("esb.canary")
 

@@ -18,10 +18,9 @@ from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
 from esb.engine.cluster import Cluster
+from esb.engine.peers import MAX_BODY_BYTES, NodeReplies
 from esb.engine.standalone import AnyMembership
 from esb.errors import EsbError
-from esb.features.cluster.nodes.membership import NodeReplies
-from esb.features.cluster.rabbitmq.control_messages import MAX_BODY_BYTES
 
 log = logging.getLogger("esb.admin")
 

@@ -15,12 +15,12 @@ from uuid import uuid4
 import msgspec
 from msgspec import Struct
 
+from esb.engine.peers import Disconnected
 from esb.engine.store.store import Store
 from esb.errors import Busy, DecodeError, EsbError, describe
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
-from esb.features.cluster.rabbitmq.interfaces import Disconnected
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.counters import numbers
 from esb.features.counters.requests import CounterReply, CounterRequest, Merge, serve

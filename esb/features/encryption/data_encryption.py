@@ -13,10 +13,10 @@ from esb.config.sealed_files import convert_sealed_files
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.opening import open_store
 from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.engine.store.store import Store
 from esb.errors import StoreError, StoreLocked, describe
-from esb.features.workers.retired_stores import RETIRED_FOLDER
 
 log = logging.getLogger("esb.store")
 

@@ -20,6 +20,7 @@ from esb.config.model import Config
 from esb.config.sections.part_keys import part_keys
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.errors import StoreError, counted
 from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.features.erasure.erasures import Outcome
@@ -29,7 +30,6 @@ from esb.features.erasure.store.batch_responses import without_response
 from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Member, Sources
 from esb.features.erasure.store.subject import Subject
-from esb.features.workers.retired_stores import RETIRED_FOLDER
 
 MAX_LISTED: Final = 1000
 """Messages of one store that a list has."""

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.bus import Bus
-from esb.features.cluster.nodes.membership import WORK_TIMEOUT_S
+from esb.engine.peers import WORK_TIMEOUT_S
 
 
 class Replies(Struct, frozen=True):

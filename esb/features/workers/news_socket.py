@@ -14,7 +14,8 @@ from pathlib import Path
 
 import msgspec
 
-from esb.features.cluster.rabbitmq.interfaces import ControlMessage, Disconnected
+from esb.engine.peers import Disconnected
+from esb.features.cluster.rabbitmq.interfaces import ControlMessage
 
 MAX_DATAGRAM_BYTES = 1 << 20
 """Bytes of one datagram at most."""

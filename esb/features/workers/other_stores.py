@@ -14,13 +14,12 @@ from esb.admin.store.journal_offline import chain_offline
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import StoreError, StoreLocked
 from esb.features.drafts import draft_transfer
 from esb.features.erasure.store import holds
 from esb.features.erasure.store.holds import Hold
-from esb.features.workers.retired_stores import RETIRED_FOLDER
 
 log = logging.getLogger("esb.config")
 

@@ -10,12 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.features.counters import numbers
 
-RETIRED_FOLDER = "retired"
-"""The folder in `data` for stores that contain nothing. It may be deleted."""
 _STORE_FILES = (f"{DATABASE_NAME}-shm", f"{DATABASE_NAME}-wal", "bodies", "inflight", "home", "reserve", DATABASE_NAME)
 _COUNT_SQL = """SELECT
 (SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')) + (SELECT count(*) FROM message WHERE stage <> ''),

@@ -8,12 +8,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
+from esb.engine.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    check_store_keys,
+    find_store_cipher,
+)
 from esb.errors import StoreError
 
 SOCKET_NAME = "admin.sock"
 MAX_SOCKET_PATH_BYTES = 107
 """Longest path of a socket, in bytes (Linux)."""
+
+RETIRED_FOLDER = "retired"
+"""The folder in `data` for stores that contain nothing. It may be deleted."""
 
 
 def worker_folder(data: Path, number: int) -> Path:

@@ -13,10 +13,11 @@ from itertools import accumulate
 
 import msgspec
 
+from esb.engine.peers import Disconnected
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, Disconnected, ReceivedFrame, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_METADATA_BYTES
 from esb.features.cluster.store import cluster_keys

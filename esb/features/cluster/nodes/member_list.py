@@ -17,7 +17,8 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.features.cluster.rabbitmq.control_messages import News, Notice
+from esb.engine.peers import Notice
+from esb.features.cluster.rabbitmq.control_messages import News
 
 SILENT_AFTER_S = 16.0
 """Seconds without a message after which no reply of a node is expected. A node sends a heartbeat every five seconds."""

@@ -5,27 +5,23 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Literal
 from uuid import uuid4
-
-from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.delivery.flow_control import BY_TIME
+from esb.engine.peers import (
+    MAX_BODY_BYTES,
+    WORK_TIMEOUT_S,
+    Disconnected,
+    MissingNode,
+    NodeReplies,
+    Notice,
+)
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
-from esb.features.cluster.rabbitmq.control_messages import (
-    MAX_BODY_BYTES,
-    VERSION,
-    News,
-    Notice,
-    Reply,
-    Request,
-    decode,
-    encode,
-)
-from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage, Disconnected
+from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
+from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
 from esb.features.cluster.store import members
 
 log = logging.getLogger("esb.cluster")
@@ -43,28 +39,6 @@ REPLY_TIMEOUT_S = 3.0
 """Seconds for a node to reply, or to report that it is working on the request."""
 PROGRESS_DELAY_S = 1.0
 """Seconds after which a node reports that it is working on a request."""
-WORK_TIMEOUT_S = 35.0
-"""Seconds for the reply of a node that is working on the request."""
-
-MissingState = Literal["silent", "stopped", "refused"]
-
-
-class MissingNode(Struct, frozen=True):
-    """A node without a reply: it is silent, was stopped, or refused (`reason`)."""
-
-    name: str
-    state: MissingState
-    since: float | None = None
-    reason: str = ""
-
-
-class NodeReplies(Struct, frozen=True):
-    """The replies of the other nodes by name, as status and JSON, and the nodes without one. `away` means that the
-    broker is not connected, so that no node was asked."""
-
-    replies: Mapping[str, tuple[int, bytes]]
-    missing: Sequence[MissingNode] = ()
-    away: bool = False
 
 
 class PendingRequest:

@@ -15,6 +15,7 @@ from esb.engine.delivery.batch_body import batch_id
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.flow_control import FlowControl, Pause
 from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.peers import Disconnected
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.transaction import Transaction
@@ -24,7 +25,7 @@ from esb.engine.store.write_retry import write_until_done
 from esb.errors import StoreError, describe
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, Disconnected, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.rabbitmq.wire_format import (
     DELIVERIES,

@@ -14,12 +14,13 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.peers import Disconnected
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SettlementResult
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, Disconnected, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.cluster.rabbitmq.wire_format import (
     MAX_ANSWER_BYTES,

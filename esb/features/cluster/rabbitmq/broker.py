@@ -21,6 +21,7 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 
+from esb.engine.peers import Disconnected
 from esb.errors import StoreError, describe
 from esb.features.cluster.rabbitmq.connect import (
     CONNECTION_ERRORS,
@@ -35,7 +36,6 @@ from esb.features.cluster.rabbitmq.connect import (
 from esb.features.cluster.rabbitmq.consumers import Consumers
 from esb.features.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
 from esb.features.cluster.rabbitmq.interfaces import (
-    Disconnected,
     FrameHandler,
     LostQueuesHandler,
     ReceivedFrame,

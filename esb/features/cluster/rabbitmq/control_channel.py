@@ -17,6 +17,7 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractExchange, AbstractIncomingMessage
 
+from esb.engine.peers import Disconnected
 from esb.errors import describe
 from esb.features.cluster.rabbitmq.connect import (
     CONNECT_TIMEOUT_S,
@@ -31,7 +32,7 @@ from esb.features.cluster.rabbitmq.connect import (
     watch_consumer,
 )
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import ControlMessage, Disconnected
+from esb.features.cluster.rabbitmq.interfaces import ControlMessage
 
 log = logging.getLogger("esb.cluster")
 

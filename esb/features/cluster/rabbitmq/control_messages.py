@@ -12,29 +12,10 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
+from esb.engine.peers import Notice
 from esb.errors import DecodeError
 
 VERSION = 1
-MAX_BODY_BYTES = 8 << 20
-"""Largest content of a request or a reply. RabbitMQ 4 refuses messages over 16 MiB."""
-
-
-class Notice(Struct, frozen=True, array_like=True):
-    """An action at one node that applies to the whole group: a "target" or a "route" is paused (`on`) or resumed, a
-    "node" is removed from the group. The newer of two notices on the same object applies; the bus itself (`automatic`)
-    never reverses an operator's action. Times are seconds since the epoch."""
-
-    scope: str
-    name: str
-    at: float
-    on: bool
-    reason: str = ""
-    until: float | None = None
-    by: str = ""
-
-    @property
-    def automatic(self) -> bool:
-        return self.by == "bus"
 
 
 class News(Struct, frozen=True, array_like=True):

@@ -17,10 +17,6 @@ class Unconfirmed(Exception):
     """The broker may or may not have the frame: no confirm came in time, or the connection was lost."""
 
 
-class Disconnected(Exception):
-    """There is no connection, or the broker reads nothing from it. Nothing was sent."""
-
-
 class ReceivedFrame(Struct, frozen=True):
     """One frame as it was received. `channel` is the generation of the channel that `tag` belongs to: on another one
     the tag is not valid."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from esb.features.cluster.rabbitmq.control_messages import Notice
+from esb.engine.peers import Notice
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from esb.engine.peers import Notice
 from esb.features.cluster.nodes.key_partitions import PARTITION_COUNT, KeyPartitions
 from esb.features.cluster.nodes.member_list import Member, MemberList
-from esb.features.cluster.rabbitmq.control_messages import Notice
 from esb.features.cluster.rabbitmq.topology import Topology
 
 

@@ -6,8 +6,9 @@ from itertools import permutations
 
 import pytest
 
+from esb.engine.peers import Notice
 from esb.features.cluster.nodes.member_list import SILENT_AFTER_S, Member, MemberList
-from esb.features.cluster.rabbitmq.control_messages import News, Notice
+from esb.features.cluster.rabbitmq.control_messages import News
 
 ME = Member("g-1", "a")
 

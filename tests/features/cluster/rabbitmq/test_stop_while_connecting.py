@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from esb.engine.peers import Disconnected
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq import topic_exchange
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
@@ -18,7 +19,7 @@ from esb.features.cluster.rabbitmq.connect import Server
 from esb.features.cluster.rabbitmq.consumers import Consumers
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
-from esb.features.cluster.rabbitmq.interfaces import Disconnected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.features.cluster.rabbitmq.permanent_locks import PermanentLocks
 from esb.features.cluster.rabbitmq.topology import Topology
 
