@@ -25,13 +25,13 @@ from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
 from esb.errors import StoreError, StoreLocked, Unauthorized
 from esb.features.cluster.nodes.member_list import Member, MemberList
-from esb.features.cluster.store import members
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -99,7 +99,7 @@ def read_other_nodes(data: Path) -> list[str]:
     for folder in find_stores(data).values():
         with open_reader(folder) as reader:
             own_stores.add(reader.node()[0])
-            record_bytes = reader.query(members.read_members)
+            record_bytes = reader.query(handed_over.read_members)
         if record_bytes is not None:
             member_list = MemberList(Member("", ""))
             member_list.load(record_bytes)

@@ -20,9 +20,10 @@ from esb.engine.lane_manager import LaneManager
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.slots import Slots
+from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
-from esb.features.cluster.nodes.key_routing import KeyOwnerSender, is_owner_target
+from esb.features.cluster.nodes.key_routing import KeyOwnerSender
 
 log = logging.getLogger("esb.delivery")
 

@@ -32,6 +32,8 @@ from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.aggregates import GroupKey
 from esb.engine.staged.store.topic_events import SubscriptionSpec
 from esb.engine.staged.topic_subscriptions import SubscriptionReader
+from esb.engine.store.outbox import handed_over
+from esb.engine.store.outbox.handed_over import list_queues, release_all
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.store import Store
 from esb.errors import Busy, EsbError
@@ -39,7 +41,6 @@ from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.lane_source import LaneSource
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.cluster.store import broker_sent, cluster_keys, members
 from esb.features.workers.ownership import Ownership
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.interfaces import Share
@@ -195,8 +196,8 @@ class StandaloneNode:
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
         """Makes deliveries due again that an earlier run sent to a broker, and releases messages that wait for a
         decision on their idempotency key."""
-        await self._store.write(cluster_keys.release_all)
-        for target, queue in await self._store.query(broker_sent.list_queues):
+        await self._store.write(release_all)
+        for target, queue in await self._store.query(list_queues):
             await self._store.reclaim(target, queue)
 
     async def start(self, start_task: StartTask) -> None:
@@ -230,7 +231,7 @@ class StandaloneMembership:
 
     async def load(self, *, only_workers: bool = False) -> None:
         """Deletes the members that the store has from an earlier run in a group."""
-        await self._store.write(members.delete_members)
+        await self._store.write(handed_over.delete_members)
 
     async def run(self) -> None:
         """Returns at once."""

@@ -20,10 +20,10 @@ from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
 from esb.engine.routing.content_router import CaseDecision
 from esb.engine.staged.store import topic_events
+from esb.engine.staged.store.key_owners import forwarded_ids
 from esb.engine.staged.topic_subscriptions import event_source_id
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
-from esb.features.cluster.nodes.key_routing import forwarded_ids
 from esb.message.ids import uid_of_source_id
 from esb.plugin.registry import Registry
 

@@ -13,9 +13,8 @@ from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.delivery.flow_control import is_rejection_pause
 from esb.engine.store.journeys import AttemptRow, DeliveryRow
+from esb.engine.store.outbox.handed_over import KEY_PENDING, MAX_FRAME_BYTES
 from esb.engine.store.records import is_slip
-from esb.features.cluster.rabbitmq.wire_format import MAX_FRAME_BYTES
-from esb.features.cluster.store.cluster_keys import KEY_PENDING
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
 

@@ -20,9 +20,9 @@ from esb.engine.store.journeys import (
 )
 from esb.engine.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.engine.store.outbox.engine_queries import next_due, oldest_accepted
+from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
 from esb.engine.store.sqlite.bulk_select import select_rows
-from esb.features.cluster.store import broker_sent
 from esb.message.value_rules import usual_spellings
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
@@ -160,7 +160,7 @@ def targets(db: sqlite3.Connection) -> list[TargetFigures]:
         )
     }
     delivered: dict[str, int] = dict(db.execute(TARGET_FIGURES))
-    away = dict(broker_sent.count_by_target(db))
+    away = dict(count_by_target(db))
     names = sorted({name for name, (n, _) in rows.items() if n} | {name for _, name in held} | set(delivered))
     return [
         TargetFigures(

@@ -13,10 +13,10 @@ from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event
 from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
 from esb.engine.store.store import Store
 from esb.errors import StoreError
-from esb.features.cluster.store.cluster_keys import KEY_PENDING
 
 log = logging.getLogger("esb.delivery")
 

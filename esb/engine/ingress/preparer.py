@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import Acceptance, MessageOrigin, NewBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
-from esb.features.cluster.store.cluster_keys import KEY_PENDING
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.source_names import SOURCE_KEY, source_number

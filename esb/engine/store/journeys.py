@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
-from esb.features.cluster.store import broker_sent
 
 
 class MessageRow(Struct, frozen=True, kw_only=True):
@@ -212,7 +212,7 @@ def delivery_row(db: sqlite3.Connection, row: Row, *, with_attempts: bool = Fals
         size=row[15],
         edited=row[16] is not None,
         fingerprint=row[17] or "",
-        node="" if broker_sent.is_queue_name(row[18]) else row[18],
+        node="" if is_queue_name(row[18]) else row[18],
         attempt_rows=read_attempts(db, row[0]) if with_attempts else (),
     )
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.engine.staged.store import part_keys, topic_events
 from esb.engine.store.hold_terms import not_on_hold
-from esb.engine.store.outbox import idempotency, ordering
+from esb.engine.store.outbox import handed_over, idempotency, ordering
 from esb.engine.store.outbox.accounting import (
     HOUR_S,
     IS_PROBE,
@@ -26,7 +26,6 @@ from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params,
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.bulk_select import select_containing, select_rows
-from esb.features.cluster.store import cluster_keys
 from esb.features.counters import awaited, numbers
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
@@ -352,7 +351,7 @@ def delete_expired(transaction: Transaction) -> bool:
     transaction.db.execute("DELETE FROM crash WHERE at < ?", (transaction.now - 7 * 86400,))
     deletions = (
         idempotency.delete_expired,
-        cluster_keys.delete_expired,
+        handed_over.delete_expired,
         numbers.delete_expired,
         awaited.delete_expired,
     )

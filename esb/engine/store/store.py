@@ -19,6 +19,7 @@ from esb.clock import Clock
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationCommit
 from esb.engine.staged.store.continuation import commit_progress, draft_ahead
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, replan_waiting
 from esb.engine.staged.store.replies import Senders
 from esb.engine.store.backlog import Backlog
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -27,6 +28,7 @@ from esb.engine.store.maintenance import RetentionRule, StoreMaintenance
 from esb.engine.store.outbox import engine_queries, ordering, positions, retarget
 from esb.engine.store.outbox.accounting import AccountingCheck, Entry
 from esb.engine.store.outbox.engine_queries import RowSet
+from esb.engine.store.outbox.handed_over import reclaim
 from esb.engine.store.outbox.retarget import park_without_target
 from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
@@ -56,7 +58,6 @@ from esb.engine.store.startup import CRASH_MEMORY_S, StartReport, forget_crashes
 from esb.engine.store.unsaved_messages import UnsavedMessages
 from esb.engine.store.writer import Writer, unstorable_error
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
-from esb.features.cluster.store import broker_sent, key_owner_messages
 from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.rotation import Rotation
 from esb.message.cipher import Cipher
@@ -399,10 +400,8 @@ class Store:
         removed = [name for name in waiting if name not in known]
         count = 0
         for target in removed:
-            if target.startswith(key_owner_messages.KEY_OWNER_PREFIX):
-                await self._write_in_chunks(
-                    partial(key_owner_messages.replan_waiting, target=target, limit=ROWS_PER_CHUNK)
-                )
+            if target.startswith(KEY_OWNER_PREFIX):
+                await self._write_in_chunks(partial(replan_waiting, target=target, limit=ROWS_PER_CHUNK))
             else:
                 count += await self._write_in_chunks(_parking_chunk(target))
         return count
@@ -417,7 +416,7 @@ class Store:
         """Makes deliveries that the broker has for this target (in one of its queues) due again, with the same ids;
         returns how many rows. `agreed`: a person has confirmed it."""
         return await self._write_in_chunks(
-            lambda transaction: broker_sent.reclaim(transaction, target, holder, ROWS_PER_CHUNK, agreed=agreed)
+            lambda transaction: reclaim(transaction, target, holder, ROWS_PER_CHUNK, agreed=agreed)
         )
 
     async def _write_in_chunks(self, call: Callable[[Transaction], int]) -> int:

@@ -7,17 +7,18 @@ from pathlib import Path
 from support.store_builders import NOW, accept, opened, rows_of
 
 from esb.clock import VirtualClock
+from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING
 from esb.features.cluster.store import cluster_keys
 
 
 async def test_a_message_whose_key_expired_before_any_node_answered_goes_on(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
-        first = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=cluster_keys.KEY_PENDING)
+        first = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=KEY_PENDING)
         assert len(await store.query(cluster_keys.read_pending, store.node, 10, ())) == 1
         assert not await store.query(cluster_keys.has_expired)
         clock.advance(61)
-        again = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=cluster_keys.KEY_PENDING)
+        again = await accept(store, key="4711", payload=b"p" * 32, once_for=60.0, stage=KEY_PENDING)
         assert not again.duplicate
         assert len(await store.query(cluster_keys.read_pending, store.node, 10, ())) == 1, (
             "the first one has lost its key"
@@ -25,7 +26,7 @@ async def test_a_message_whose_key_expired_before_any_node_answered_goes_on(tmp_
         assert await store.query(cluster_keys.has_expired)
         assert await store.write(cluster_keys.release_expired) == 1
         stages = dict(rows_of(tmp_path, "SELECT uid, stage FROM message"))
-        assert stages == {first.uid: cluster_keys.KEY_OWNED, again.uid: cluster_keys.KEY_PENDING}
+        assert stages == {first.uid: KEY_OWNED, again.uid: KEY_PENDING}
 
 
 async def test_the_query_for_keys_reads_only_the_waiting_ones(tmp_path: Path) -> None:

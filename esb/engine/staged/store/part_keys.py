@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.handed_over import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
 from esb.engine.store.outbox.idempotency import (
     DUPLICATE_STATES,
     IS_KEY,
@@ -24,7 +25,6 @@ from esb.engine.store.outbox.idempotency import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
-from esb.features.cluster.store.cluster_keys import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
 
 _HELD_SCOPE = "held repeat"
 """The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""

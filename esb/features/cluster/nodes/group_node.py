@@ -23,6 +23,8 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.staged.store.key_owners import is_owner_target
+from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.store import Store
 from esb.engine.store.write_retry import write_until_done
@@ -30,7 +32,7 @@ from esb.errors import DecodeError
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
-from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner, is_owner_target
+from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
 from esb.features.cluster.nodes.lane_source import LaneSource
 from esb.features.cluster.nodes.leases import Leases
 from esb.features.cluster.nodes.lost_frames import LostFrames
@@ -45,13 +47,7 @@ from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.server_settings import parse_server
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
-from esb.features.cluster.rabbitmq.wire_format import (
-    MAX_ANSWER_BYTES,
-    MAX_FRAME_BYTES,
-    MAX_FRAME_DELIVERIES,
-    DeliveryReceipt,
-)
-from esb.features.cluster.store import broker_sent
+from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES, DeliveryReceipt
 from esb.plugin.option_types import Size
 
 log = logging.getLogger("esb.cluster")
@@ -287,7 +283,7 @@ class GroupNode:
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
         """Requeues the deliveries that an earlier run sent to another group. Deliveries of removed targets keep
         waiting."""
-        for target, queue in await self._store.query(broker_sent.list_queues):
+        for target, queue in await self._store.query(list_queues):
             if not (target in absent_targets or self.recover_queue(target, queue)):
                 await self._store.reclaim(target, queue)
 

@@ -7,7 +7,7 @@ route. This delivery passes through the partition queue of the key like any othe
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +21,10 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.resume import OWNED_FOLD
+from esb.engine.staged.store.key_owners import (
+    KEY_OWNER_PREFIX,
+    forwarded_id,
+)
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
@@ -29,7 +33,6 @@ from esb.features.cluster.nodes.order_keys import LOCK_POLL_S, PARTITION_COUNT, 
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.store import key_owner_messages
-from esb.features.cluster.store.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.plugin.interfaces import Component, Context, Receipt
 from esb.plugin.remote_steps import Answer
 
@@ -38,8 +41,6 @@ if TYPE_CHECKING:
 
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""
-MAX_OWNER_HOPS = 3
-"""The most moves between nodes on one route that are considered when the later ids of a message are looked up."""
 _MESSAGE_VALUE = "message"
 
 
@@ -71,20 +72,6 @@ OWNER = Component(
     kind="target", name="owner", about="The nodes that keep the state of a route", options=Options, main="", open=_open,
     example="", idempotent="yes",
 )  # fmt: skip
-
-
-def forwarded_ids(uid: str, targets: Iterable[str]) -> Iterator[str]:
-    """The ids that a message may have at the nodes that owned its keys."""
-    for target in filter(is_owner_target, targets):
-        here = uid
-        for _ in range(MAX_OWNER_HOPS):
-            here = forwarded_id(f"{here}.{target}")
-            yield here
-
-
-def is_owner_target(target: str) -> bool:
-    """Whether a target leads to the owners of a route's keys."""
-    return target.startswith(KEY_OWNER_PREFIX)
 
 
 def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:

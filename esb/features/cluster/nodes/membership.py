@@ -17,12 +17,12 @@ from esb.engine.peers import (
     NodeReplies,
     Notice,
 )
+from esb.engine.store.outbox import handed_over
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
-from esb.features.cluster.store import members
 
 log = logging.getLogger("esb.cluster")
 
@@ -109,7 +109,7 @@ class Membership:
     async def load(self, *, only_workers: bool = False) -> None:
         """Reads the stored members, so that missing ones are noticed. `only_workers`: without a broker only the workers
         of this machine can be received, and no other node is missed."""
-        data = await self._store.query(members.read_members)
+        data = await self._store.query(handed_over.read_members)
         if data is not None:
             self.member_list.load(data)
         if only_workers:
@@ -202,7 +202,9 @@ class Membership:
     def _save(self) -> None:
         self._saved_at = asyncio.get_running_loop().time()
         data = self.member_list.encode()
-        self._store.write(lambda transaction: members.save_members(transaction, data)).add_done_callback(_log_unsaved)
+        self._store.write(lambda transaction: handed_over.save_members(transaction, data)).add_done_callback(
+            _log_unsaved
+        )
 
     async def _on_message(self, message: ControlMessage) -> None:
         try:

@@ -18,6 +18,7 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.peers import Disconnected
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
@@ -29,7 +30,6 @@ from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirm
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.rabbitmq.wire_format import (
     DELIVERIES,
-    MAX_FRAME_BYTES,
     MAX_FRAME_DELIVERIES,
     MAX_METADATA_BYTES,
     DeliveryReceipt,

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.peers import Disconnected
+from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SettlementResult
 from esb.engine.store.store import Store
@@ -24,7 +25,6 @@ from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirm
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.cluster.rabbitmq.wire_format import (
     MAX_ANSWER_BYTES,
-    MAX_FRAME_BYTES,
     MAX_FRAME_DELIVERIES,
     RECEIPTS,
     DeliveryReceipt,

@@ -14,6 +14,7 @@ from esb.clock import Clock
 from esb.config.model import ReplySpec, TargetSpec
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies, decode_reply
+from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
@@ -183,7 +184,7 @@ class SentDeliveries:
     async def reclaim(self, targets: Collection[str] | None = None, *, confirmed: bool = False) -> int:
         """Makes the deliveries of these targets (None: of all) due again, and returns how many there were. `confirmed`:
         an operator has agreed. Raises StoreError."""
-        sent_targets = {target for target, _ in await self._store.query(broker_sent.count_by_target)}
+        sent_targets = {target for target, _ in await self._store.query(count_by_target)}
         sent_targets |= {row.target for row in self._sent.values()}
         count = 0
         for target in sent_targets if targets is None else targets:

@@ -21,9 +21,6 @@ DELIVERIES = "application/vnd.esb.deliveries+msgpack"
 RECEIPTS = "application/vnd.esb.receipts+msgpack"
 MAX_FRAME_DELIVERIES = 256
 """Deliveries of one frame."""
-MAX_FRAME_BYTES = 1 << 20
-"""Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
-node."""
 MAX_METADATA_BYTES = 2 << 20
 """Approximate size of all headers, values and keys of one frame."""
 MAX_ANSWER_BYTES = 8 << 20

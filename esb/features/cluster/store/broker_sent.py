@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE, RELEASED_NOTE
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 
@@ -28,37 +27,12 @@ AND attempts = ? AND due = ?"""
 _LINE = """SELECT id, state, due FROM delivery WHERE target = ? AND order_key = ? AND line IS NOT NULL
 ORDER BY seq LIMIT ?"""
 _READ_STATE = "SELECT attempts, coalesce(since, 0.0), state, line FROM delivery WHERE id = ?"
-_RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_sent = 1, note = ? WHERE id IN
-(SELECT id FROM delivery WHERE state = 'forwarded' AND target = ? AND holder = coalesce(?, holder) LIMIT ?)"""
-
-
-def is_queue_name(holder: str | None) -> bool:
-    """Whether a delivery's holder is a queue (or is not set): then this node delivered it. Else the holder is the node
-    that did."""
-    return holder is None or "." in holder
 
 
 def mark_forwarded(transaction: Transaction, holder: str, rows: Sequence[StoredDelivery]) -> None:
     """Records that the broker has confirmed these rows. A row that was settled meanwhile, or came back untried and has
     another time, is left as it is."""
     transaction.db.executemany(_FORWARD, [(holder, row.row, row.attempts, row.due) for row in rows])
-
-
-def reclaim(transaction: Transaction, target: str, holder: str | None, limit: int, *, agreed: bool) -> int:
-    """Makes forwarded deliveries of this target (and queue) due again, with the same ids; returns how many. `agreed`: a
-    person has confirmed it."""
-    given = (transaction.now, RELEASED_NOTE if agreed else MAYBE_SENT_NOTE, target, holder, limit)
-    return transaction.db.execute(_RECLAIM, given).rowcount
-
-
-def count_by_target(db: sqlite3.Connection) -> list[tuple[str, int]]:
-    """How many deliveries the broker has, by target."""
-    return db.execute("SELECT target, count(*) FROM delivery WHERE state = 'forwarded' GROUP BY target").fetchall()
-
-
-def list_queues(db: sqlite3.Connection) -> list[tuple[str, str]]:
-    """Each target of forwarded deliveries with the queues that they are in."""
-    return db.execute("SELECT DISTINCT target, holder FROM delivery WHERE state = 'forwarded'").fetchall()
 
 
 def has_forwarded(db: sqlite3.Connection, target: str, holder: str) -> bool:

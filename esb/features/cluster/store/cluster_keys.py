@@ -9,13 +9,14 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox.handed_over import (
+    KEY_CONFLICT,
+    KEY_DUPLICATE,
+    KEY_OWNED,
+    KEY_PENDING,
+)
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
-
-KEY_PENDING, KEY_OWNED = "key", "plan"
-"""Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
-KEY_DUPLICATE, KEY_CONFLICT = "taken:", "conflict:"
-"""Stages of a message whose key another node owns (its name follows): with the same body, or with another one."""
 
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
@@ -89,18 +90,3 @@ def has_expired(db: sqlite3.Connection) -> bool:
 def release_expired(transaction: Transaction) -> int:
     """Lets messages go on whose keys have expired: they repeat nothing any more. Returns how many."""
     return transaction.db.execute(f"UPDATE message SET stage = '{KEY_OWNED}' WHERE {_EXPIRED}").rowcount
-
-
-def release_all(transaction: Transaction) -> int:
-    """Lets all waiting messages go on: without a group no other node can own a key. Returns how many."""
-    return transaction.db.execute(
-        f"UPDATE message SET stage = '{KEY_OWNED}' WHERE stage <> '' AND stage = '{KEY_PENDING}'"
-    ).rowcount
-
-
-def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes keys that have expired, `limit` at most; returns how many."""
-    return transaction.db.execute(
-        "DELETE FROM keyring WHERE (scope, key) IN (SELECT scope, key FROM keyring WHERE expires <= ? LIMIT ?)",
-        (transaction.now, limit),
-    ).rowcount

@@ -16,12 +16,12 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.admin.store import message_queries
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import StoreError
-from esb.features.cluster.store.key_owner_messages import KEY_OWNER_PREFIX, forwarded_id
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.value_rules import usual_spellings
 

@@ -1,0 +1,75 @@
+"""The rows that a group of nodes leaves in a store: deliveries at the broker, messages that wait for a decision on
+their idempotency key, and the list of members. A bus that runs alone afterwards takes all of that work back."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE, RELEASED_NOTE
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+_MEMBERS = ("group", "roster")
+_RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_sent = 1, note = ? WHERE id IN
+(SELECT id FROM delivery WHERE state = 'forwarded' AND target = ? AND holder = coalesce(?, holder) LIMIT ?)"""
+
+KEY_PENDING, KEY_OWNED = "key", "plan"
+"""Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
+KEY_DUPLICATE, KEY_CONFLICT = "taken:", "conflict:"
+"""Stages of a message whose key another node owns (its name follows): with the same body, or with another one."""
+MAX_FRAME_BYTES = 1 << 20
+"""Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
+node."""
+
+
+def save_members(transaction: Transaction, data: bytes) -> None:
+    """Saves the list of members in place of the one before."""
+    cursor_table.save(transaction.db, *_MEMBERS, data)
+
+
+def delete_members(transaction: Transaction) -> None:
+    """Deletes the list: a bus without a group has no members."""
+    cursor_table.delete(transaction.db, *_MEMBERS)
+
+
+def read_members(db: sqlite3.Connection) -> bytes | None:
+    """The list of members; None when there is none."""
+    return cursor_table.read(db, *_MEMBERS)
+
+
+def is_queue_name(holder: str | None) -> bool:
+    """Whether a delivery's holder is a queue (or is not set): then this node delivered it. Else the holder is the node
+    that did."""
+    return holder is None or "." in holder
+
+
+def reclaim(transaction: Transaction, target: str, holder: str | None, limit: int, *, agreed: bool) -> int:
+    """Makes forwarded deliveries of this target (and queue) due again, with the same ids; returns how many. `agreed`: a
+    person has confirmed it."""
+    given = (transaction.now, RELEASED_NOTE if agreed else MAYBE_SENT_NOTE, target, holder, limit)
+    return transaction.db.execute(_RECLAIM, given).rowcount
+
+
+def count_by_target(db: sqlite3.Connection) -> list[tuple[str, int]]:
+    """How many deliveries the broker has, by target."""
+    return db.execute("SELECT target, count(*) FROM delivery WHERE state = 'forwarded' GROUP BY target").fetchall()
+
+
+def list_queues(db: sqlite3.Connection) -> list[tuple[str, str]]:
+    """Each target of forwarded deliveries with the queues that they are in."""
+    return db.execute("SELECT DISTINCT target, holder FROM delivery WHERE state = 'forwarded'").fetchall()
+
+
+def release_all(transaction: Transaction) -> int:
+    """Lets all waiting messages go on: without a group no other node can own a key. Returns how many."""
+    return transaction.db.execute(
+        f"UPDATE message SET stage = '{KEY_OWNED}' WHERE stage <> '' AND stage = '{KEY_PENDING}'"
+    ).rowcount
+
+
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes keys that have expired, `limit` at most; returns how many."""
+    return transaction.db.execute(
+        "DELETE FROM keyring WHERE (scope, key) IN (SELECT scope, key FROM keyring WHERE expires <= ? LIMIT ?)",
+        (transaction.now, limit),
+    ).rowcount
