@@ -10,6 +10,12 @@ from typing import Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    Latest,
+    Listed,
+)
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 
@@ -37,28 +43,30 @@ class Forgotten(WithNext):
 
 
 class TargetWaiting(TypedDict):
-    target: str
+    target: Identity[str]
     waiting: int
 
 
 class NamedCount(TypedDict):
-    name: str
+    name: Identity[str]
     count: int
 
 
 class NamedTime(TypedDict):
-    name: str
-    first: str
+    name: Identity[str]
+    first: Earliest[str]
 
 
 class ProblemJson(TypedDict):
     """`title` replaces the usual one, which names component and state. Alerts send it, but never the `reason`."""
 
-    component: str
+    component: Identity[str]
     state: str
-    reason: str
+    reason: Identity[str]
     title: NotRequired[str]
     command: NotRequired[str]
+    at: NotRequired[Listed[str]]
+    """The workers and nodes that have the problem."""
 
 
 class BodyJson(TypedDict):
@@ -81,12 +89,12 @@ class Contacts(TypedDict):
 
 class GroupJson(Contacts):
     count: int
-    group: str
-    route: str
-    target: str
+    group: Identity[str]
+    route: Identity[str]
+    target: Identity[str]
     reason: str
-    first: str
-    last: str
+    first: Earliest[str]
+    last: Latest[str]
     example: str
     rule: str
     answer: NotRequired[str]

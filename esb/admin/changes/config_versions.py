@@ -8,6 +8,9 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes import approvals
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState
@@ -46,7 +49,7 @@ class History(WithNext):
 class RestoredTarget(TypedDict):
     """A target that exists again. Of its `parked` deliveries, `homeless` were parked because it was removed."""
 
-    target: str
+    target: Identity[str]
     homeless: int
     parked: int
 

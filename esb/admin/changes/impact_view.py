@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.dry_run.impact import DifferenceKind
 from esb.redaction import hide_quoted
 
@@ -19,10 +22,10 @@ class ChangeJson(TypedDict):
 
 
 class DifferenceGroupJson(TypedDict):
-    route: str
+    route: Identity[str]
     owner: str
-    kind: DifferenceKind
-    what: str
+    kind: Identity[DifferenceKind]
+    what: Identity[str]
     count: int
     examples: Sequence[str]
     details: Sequence[str]

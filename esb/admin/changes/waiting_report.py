@@ -7,6 +7,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final, NotRequired, TypedDict
 
+from esb.admin.api.merge_rules import (
+    Cursors,
+)
 from esb.errors import counted
 
 MAX_EXAMPLES: Final = 5
@@ -51,7 +54,7 @@ class UpdateReport(TypedDict):
     is_update: bool
     counts: dict[str, int]
     examples: list[Example]
-    after: str | None
+    after: Cursors[str | None]
     until: str | None
     absent: NotRequired[list[dict[str, str | None]]]
     alone: NotRequired[bool]

@@ -8,11 +8,18 @@ import base64
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import masking_redactor
+from esb.admin.api.merge_rules import (
+    Cursors,
+    NewestFirst,
+    OldestFirst,
+    SortedBy,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
@@ -82,17 +89,17 @@ class HeldRow(DeadLetterJson):
 
 class HeldList(WithNext):
     groups: list[GroupJson]
-    deliveries: list[HeldRow]
-    messages: list[HeldRow]
+    deliveries: OldestFirst[HeldRow]
+    messages: NewestFirst[HeldRow]
 
 
 class HeldPage(WithNext):
-    letters: list[HeldDetails]
-    after: str | None
+    letters: Annotated[list[HeldDetails], SortedBy(("accepted", "id"), is_limited=False)]
+    after: Cursors[str | None]
 
 
 class DeliveryList(WithNext):
-    deliveries: list[DeliveryJson]
+    deliveries: OldestFirst[DeliveryJson]
 
 
 class Released(WithNext):

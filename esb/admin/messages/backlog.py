@@ -9,6 +9,12 @@ from typing import Any, NotRequired, TypedDict
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    NewestFirst,
+    OldestFirst,
+)
 from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, explain_delivery, explain_unplanned
 from esb.admin.request_parsing import parse_limit, parse_only_routes
 from esb.admin.request_types import WaitingRequest
@@ -35,7 +41,7 @@ class WaitingMessage(MessageJson):
 class TargetBacklog(TypedDict):
     """`next` is the time of the next attempt. The optional fields are the wait reason of the oldest delivery."""
 
-    target: str
+    target: Identity[str]
     waiting: int
     next: str | None
     why: NotRequired[str]
@@ -46,18 +52,18 @@ class TargetBacklog(TypedDict):
 
 
 class OpenGroups(TypedDict):
-    name: str
+    name: Identity[str]
     route: str
     step: str
     open: int
     held: int
-    oldest: str
+    oldest: Earliest[str]
 
 
 class WaitingList(WithNext):
     groups: list[TargetBacklog]
-    deliveries: list[WaitingDelivery]
-    messages: list[WaitingMessage]
+    deliveries: OldestFirst[WaitingDelivery]
+    messages: NewestFirst[WaitingMessage]
     rounds: list[OpenGroups]
 
 

@@ -5,6 +5,12 @@ from __future__ import annotations
 from typing import TypedDict, get_args
 
 from esb.admin.access.redactor import Redactor
+from esb.admin.api.merge_rules import (
+    Identity,
+    Listed,
+    NewestFirst,
+    OldestFirst,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.messages.backlog import WaitingDelivery, WaitingList, WaitingMessage
@@ -30,15 +36,15 @@ from esb.engine.store.records import MessageState
 
 
 class MessageList(TypedDict):
-    messages: list[MessageJson]
+    messages: NewestFirst[MessageJson]
 
 
 class MessageEdit(TypedDict):
-    at: str
+    at: Listed[str]
     by: str
     why: str
     what: str
-    target: str
+    target: Identity[str]
 
 
 class DeliveryDetails(WaitingDelivery):
@@ -58,7 +64,7 @@ class MessageDetails(WaitingMessage, WithNext):
     edited: bool
     edits: list[MessageEdit]
     media: str
-    deliveries: list[DeliveryDetails]
+    deliveries: OldestFirst[DeliveryDetails]
 
 
 class MessageWithBody(MessageDetails):

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Final, Literal, NotRequired, TypedDict
+from operator import itemgetter
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from esb.admin.access.redactor import WITHHELD, Redactor
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.dry_run.explain import explain
 from esb.admin.dry_run.replan import Replanner
 from esb.admin.dry_run.step_outputs import OutputCollector, Snapshot, StepOutput
@@ -19,7 +23,7 @@ MAX_BODY_CHARS: Final = 16_000
 
 
 class StepFields(TypedDict):
-    name: str
+    name: Identity[str]
     count: int
     body: BodyJson | None
     lines: Sequence[Sequence[str]]
@@ -31,14 +35,14 @@ class StepJson(StepFields):
 
 
 class OutputJson(TypedDict):
-    target: str
+    target: Identity[str]
     body: BodyJson | None
 
 
 class ExplanationJson(TypedDict):
     """An `Explanation` in a response. The optional fields come with the outputs of the steps."""
 
-    lines: list[dict[str, object]]
+    lines: Annotated[list[dict[str, object]], itemgetter(0)]
     state: str
     reason: str
     key: str | None

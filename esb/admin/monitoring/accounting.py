@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.engine.store.outbox import accounting
 
 
 class BookJson(TypedDict):
-    book: str
-    name: str
+    book: Identity[str]
+    name: Identity[str]
     came: int
     closed: int
     left: int

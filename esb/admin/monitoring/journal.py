@@ -7,6 +7,9 @@ from typing import Literal, TypedDict
 import msgspec
 from msgspec import Struct
 
+from esb.admin.api.merge_rules import (
+    LastEvents,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import JournalRequest
@@ -24,7 +27,7 @@ class ActionJson(TypedDict):
 
 
 class Journal(TypedDict):
-    actions: list[ActionJson]
+    actions: LastEvents[ActionJson]
 
 
 class _Attempt(Struct, frozen=True):

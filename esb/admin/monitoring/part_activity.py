@@ -5,6 +5,11 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import masking_redactor
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    LastEvents,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import details_reader
 from esb.admin.messages.waiting_reasons import last_error_text
@@ -27,7 +32,7 @@ _BOOKS: Final = {
 
 
 class HourCounts(TypedDict):
-    name: str
+    name: Identity[str]
     came: int
     failed: int
 
@@ -52,8 +57,8 @@ class TargetActivity(Activity):
     open_circuits: int
     shrinkage_per_s: float
     backlog: dict[str, int]
-    started: str
-    failed_attempts: list[FailedAttempt]
+    started: Earliest[str]
+    failed_attempts: LastEvents[FailedAttempt]
 
 
 class AnswerJson(TypedDict):
@@ -62,7 +67,7 @@ class AnswerJson(TypedDict):
 
 
 class LastAnswer(TypedDict):
-    failed_attempts: list[AnswerJson]
+    failed_attempts: LastEvents[AnswerJson]
 
 
 async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> LastAnswer:

@@ -8,6 +8,10 @@ from typing import TypedDict
 
 from msgspec import Struct
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
 from esb.admin.monitoring.route_activity import RouteActivity, list_route_recipients, read_activity
@@ -22,7 +26,7 @@ from esb.message.masking import mask
 
 
 class RouteStatus(RouteActivity):
-    name: str
+    name: Identity[str]
     about: str
     owner: str
     contact: str
@@ -39,7 +43,7 @@ class RouteStatus(RouteActivity):
 
 
 class TargetCounts(TypedDict):
-    name: str
+    name: Identity[str]
     about: str
     owner: str
     delivered: int
@@ -47,7 +51,7 @@ class TargetCounts(TypedDict):
     in_broker: int
     parked: int
     dead: int
-    oldest: str | None
+    oldest: Earliest[str | None]
     paused: str
     stopped: str
     gone: bool

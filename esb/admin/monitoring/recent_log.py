@@ -9,6 +9,9 @@ from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, TypedDict
 
+from esb.admin.api.merge_rules import (
+    LastEvents,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.system_view import process_name
 from esb.admin.request_parsing import parse_limit
@@ -67,7 +70,7 @@ LogLineJson = TypedDict("LogLineJson", {"id": str, "at": str, "from": str, "logg
 
 
 class LogLines(TypedDict):
-    log: list[LogLineJson]
+    log: LastEvents[LogLineJson]
 
 
 async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:

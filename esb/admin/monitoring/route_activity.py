@@ -5,6 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Latest,
+)
 from esb.admin.serializers import format_time
 from esb.admin.store.last_messages import read_last_messages
 from esb.admin.store_access import Query
@@ -16,9 +20,9 @@ from esb.engine.bus import Bus
 
 
 class RouteActivity(TypedDict):
-    last: str | None
-    last_hour: str | None
-    next_run: str | None
+    last: Latest[str | None]
+    last_hour: Latest[str | None]
+    next_run: Earliest[str | None]
     review_overdue: bool
 
 

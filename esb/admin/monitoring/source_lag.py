@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import chain
 from math import ceil
 from typing import NotRequired, TypedDict
 
@@ -41,3 +43,14 @@ def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list
             item["partitions"], item["offsets"] = dict(reading.lag.partitions), dict(reading.lag.offsets)
         lags.append(item)
     return lags
+
+
+def merge_lags(lists: Sequence[Sequence[SourceLag]]) -> list[SourceLag]:
+    """Each node asks the same broker, so one entry counts for a source: the largest lag, or else an error."""
+    by_name: dict[str, list[SourceLag]] = {}
+    for item in chain(*lists):
+        by_name.setdefault(item["name"], []).append(item)
+    return [
+        max(items, key=lambda item: (-1 if item["lag"] is None else item["lag"], item["error"]))
+        for items in by_name.values()
+    ]

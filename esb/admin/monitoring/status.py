@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import logging
 import shutil
-from typing import NotRequired, TypedDict, cast
+from typing import Annotated, NotRequired, TypedDict, cast
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    Latest,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.health import list_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.scheduled_probes import ProbeResults
-from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
+from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson, format_time
@@ -35,19 +40,19 @@ class CanaryFigures(TypedDict):
 
 
 class ProbeStatus(TypedDict):
-    name: str
+    name: Identity[str]
     ok: bool
-    last: str
+    last: Latest[str]
     failures: list[str]
 
 
 class Connections(TypedDict):
-    name: str
+    name: Identity[str]
     open: int
 
 
 class HeldCounts(TypedDict):
-    name: str
+    name: Identity[str]
     dead: NotRequired[int]
     parked: NotRequired[int]
     quarantine: NotRequired[int]
@@ -56,7 +61,7 @@ class HeldCounts(TypedDict):
 class BusStatus(TypedDict):
     bus: str
     running: bool
-    started: str | None
+    started: Earliest[str | None]
     accepting: bool
     table: str
     hash: str
@@ -67,14 +72,14 @@ class BusStatus(TypedDict):
     queues_gone: int
     canary: CanaryFigures | None
     log_lines_lost: int
-    disk_free: int
+    disk_free: Annotated[int, min]
     probes: list[ProbeStatus]
     connections: list[Connections]
     routes: list[RouteStatus]
     targets: list[TargetStatus]
     rounds: list[OpenGroups]
     subscriptions: list[SubscriptionLag]
-    lags: list[SourceLag]
+    lags: Annotated[list[SourceLag], merge_lags]
     compared: list[ComparisonCounts]
     held: list[HeldCounts]
 

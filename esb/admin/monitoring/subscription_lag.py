@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+)
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.config.model import Config, TopicSpec
@@ -14,11 +18,11 @@ from esb.message.topic_names import topic_matches
 
 
 class SubscriptionLag(TypedDict):
-    name: str
+    name: Identity[str]
     topic: str
     route: str
     lag: int | None
-    oldest: str | None
+    oldest: Earliest[str | None]
 
 
 async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[SubscriptionLag]:

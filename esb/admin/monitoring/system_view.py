@@ -6,6 +6,9 @@ import asyncio
 from importlib.metadata import version
 from typing import Final, TypedDict, cast
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
@@ -36,7 +39,7 @@ class StoreJson(TypedDict):
 
 
 class PluginJson(TypedDict):
-    name: str
+    name: Identity[str]
     file: str
     distribution: str
     hash: str

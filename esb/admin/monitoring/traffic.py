@@ -11,6 +11,10 @@ from typing import Any, NotRequired, TypedDict
 
 from msgspec.structs import replace
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
@@ -29,13 +33,13 @@ class Rates(TypedDict):
     attempts: int
     failures: int
     today: NotRequired[int]
-    oldest: NotRequired[str]
-    oldest_hour: NotRequired[str]
+    oldest: NotRequired[Earliest[str]]
+    oldest_hour: NotRequired[Earliest[str]]
     minutes: NotRequired[dict[str, int]]
 
 
 class NamedRates(Rates):
-    name: str
+    name: Identity[str]
 
 
 class Traffic(TypedDict):

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Annotated, TypedDict
 from uuid import uuid4
 
 import msgspec
 
 from esb.admin.access.redactor import NO_RIGHT, Redactor
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.source_lag import SourceLag, list_source_lags
+from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
@@ -28,16 +31,16 @@ from esb.features.workers.worker_group import WorkerGroup
 class SourcePosition(TypedDict):
     """`stored_offsets` has the offset of the last stored message of each partition."""
 
-    name: str
+    name: Identity[str]
     kind: str
     position: str
     running_at: str
-    stored_offsets: dict[str, int]
+    stored_offsets: Annotated[dict[str, int], positions.highest]
 
 
 class SourceList(TypedDict):
     sources: list[SourcePosition]
-    lags: list[SourceLag]
+    lags: Annotated[list[SourceLag], merge_lags]
 
 
 class SourceReset(WithNext):

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
@@ -17,10 +21,10 @@ from esb.engine.store.outbox.transaction import Transaction
 
 
 class TopicJson(TypedDict):
-    name: str
+    name: Identity[str]
     about: str
     events: int
-    oldest: str | None
+    oldest: Earliest[str | None]
 
 
 class TopicList(WithNext):

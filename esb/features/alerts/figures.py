@@ -11,6 +11,9 @@ from typing import Final, TypedDict
 
 import msgspec
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedCount, format_time
@@ -29,7 +32,7 @@ WEEKS: Final = 4
 
 
 class Volume(TypedDict):
-    name: str
+    name: Identity[str]
     hours: dict[str, int]
 
 
@@ -41,7 +44,7 @@ class CertificateEnd(TypedDict):
 class IncidentCopies(TypedDict):
     """The incidents of one store as JSON text, so that merging leaves them alone."""
 
-    name: str
+    name: Identity[str]
     incidents: str
 
 

@@ -8,6 +8,9 @@ from typing import Final, Literal, TypedDict, get_args
 import msgspec
 from msgspec import Struct
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.features.alerts import alert_incidents
@@ -97,7 +100,7 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
 
 
 class IncidentJson(TypedDict):
-    name: str
+    name: Identity[str]
     subject: str
     condition: Kind
     severity: str

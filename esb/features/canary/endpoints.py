@@ -6,6 +6,9 @@ from typing import Literal, TypedDict
 
 from msgspec import to_builtins
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
@@ -25,10 +28,10 @@ class NoCanaryStatus(WithNext):
 
 
 class SentMessages(TypedDict):
-    route: str
-    target: str
+    route: Identity[str]
+    target: Identity[str]
     messages: int
-    again: str
+    again: Identity[str]
 
 
 class CanaryStatus(WithNext):

@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 
 
 class NodeStatus(TypedDict):
-    name: str
+    name: Identity[str]
     table: str
     silent: bool
 

@@ -11,6 +11,9 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
@@ -55,7 +58,7 @@ class Item(TypedDict):
 
 
 class Place(TypedDict):
-    name: str
+    name: Identity[str]
     what: str
 
 
@@ -63,7 +66,7 @@ class TargetCounts(TypedDict):
     """`received`: deliveries that the target has or may have. `dropped`: those that waited or were dead. `queued`:
     dropped ones that a broker has, or that were under way."""
 
-    target: str
+    target: Identity[str]
     received: int
     dropped: int
     queued: int

@@ -8,6 +8,9 @@ from typing import Final, TypedDict
 
 from msgspec.structs import replace
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import NoParameters
@@ -25,7 +28,7 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 class HoldJson(TypedDict):
     """`on` is the route, or the name of the subject's key. `stores` is the number of stores that have the hold."""
 
-    name: str
+    name: Identity[str]
     on: str
     since: str
     actor: str
@@ -37,7 +40,7 @@ class HoldJson(TypedDict):
 class WaitingErasure(TypedDict):
     """An erasure by the id of its receipt, with the number of messages that it waits for."""
 
-    name: str
+    name: Identity[str]
     messages: int
 
 

@@ -7,6 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import AcceptDriftRequest, QualityRequest
@@ -32,7 +35,7 @@ class Figures(TypedDict):
 
 
 class NamedFigures(Figures):
-    name: str
+    name: Identity[str]
 
 
 class SourceScore(NamedFigures):
@@ -50,7 +53,7 @@ class RouteScore(Score):
 
 
 class RouteDrift(TypedDict):
-    name: str
+    name: Identity[str]
     news: list[NamedTime]
 
 

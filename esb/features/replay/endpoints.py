@@ -6,11 +6,17 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final, TypedDict, TypeVar
+from typing import Annotated, Any, Final, TypedDict, TypeVar, get_args
 
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    Latest,
+    OldestFirst,
+)
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
 from esb.admin.dry_run.failed_deliveries import DeliveryTrial
@@ -72,18 +78,18 @@ class TrialDetails(TrialJson):
 
 
 class TargetHalt(HaltJson):
-    name: str
+    name: Identity[str]
 
 
 class ReplayPreview(WithNext):
     selected: int
     not_kept: int
-    last: str | None
+    last: Latest[str | None]
     tried: int
     ready: int
     replaces_edits: int
     counts: dict[str, int]
-    deliveries: list[TrialDetails]
+    deliveries: OldestFirst[TrialDetails]
     halts: list[TargetHalt]
     configuration: str
 
@@ -106,17 +112,17 @@ class OpenItem(TypedDict):
 class ReplayJson(TypedDict):
     """A `ReplayRun` in a response."""
 
-    name: str
+    name: Identity[str]
     kind: str
     selection: dict[str, object]
     through: str
     rate: str
     actor: str
     why: str
-    started: str
-    last: str
+    started: Earliest[str]
+    last: Latest[str]
     selected: int
-    phase: replay_runs.Phase
+    phase: Annotated[replay_runs.Phase, partial(min, key=get_args(replay_runs.Phase).index)]
     note: str
     replayed: int
     succeeded: int

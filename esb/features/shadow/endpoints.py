@@ -9,6 +9,11 @@ from itertools import groupby
 from typing import TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
+from esb.admin.api.merge_rules import (
+    Earliest,
+    Identity,
+    Latest,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import ComparedRequest, TargetAction
@@ -21,23 +26,23 @@ from esb.features.shadow.shadow_comparison import compared_targets
 
 
 class ComparisonCounts(TypedDict):
-    name: str
+    name: Identity[str]
     alike: int
     differ: int
     missed: int
 
 
 class DifferenceJson(TypedDict):
-    name: str
+    name: Identity[str]
     n: int
-    first: str
-    last: str
+    first: Earliest[str]
+    last: Latest[str]
     example: str
     message: str
 
 
 class Comparison(ComparisonCounts):
-    first: str | None
+    first: Earliest[str | None]
     differences: list[DifferenceJson]
 
 

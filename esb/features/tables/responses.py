@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
+from esb.admin.api.merge_rules import (
+    Identity,
+)
 from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.serializers import TargetWaiting
 
@@ -241,7 +244,7 @@ class Finished(TypedDict):
 class MissingRow(TypedDict):
     """`cells` are the known cells of the row, by column. `name` tells the rows apart."""
 
-    name: str
+    name: Identity[str]
     table: str
     cells: dict[str, str]
     count: int

@@ -10,6 +10,9 @@ from typing import TypedDict
 
 import msgspec
 
+from esb.admin.api.merge_rules import (
+    Latest,
+)
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
@@ -29,7 +32,7 @@ from esb.features.tables.table import Table
 
 class RowUse(TypedDict):
     used: int
-    last: str
+    last: Latest[str]
 
 
 class RowUses(TypedDict):

@@ -1,0 +1,110 @@
+"""The marks by which the type of a response says how the values of several members are merged.
+
+Without a mark numbers are added, booleans are combined by "and", lists are joined, and the first text that is not empty
+counts. Any function of the values can be a mark: `Annotated[int, min]`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+from types import UnionType
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    NotRequired,
+    Required,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+from msgspec import Struct
+
+T = TypeVar("T")
+_IDENTITY: Final = "identity"
+
+Identity = Annotated[T, _IDENTITY]
+"""Entries of a list that agree in all fields with this mark are merged into one."""
+Earliest = Annotated[T, lambda times: min(filter(None, times), default=None)]
+Latest = Annotated[T, lambda times: max(filter(None, times), default=None)]
+Listed = Annotated[T, lambda texts: ", ".join(dict.fromkeys(texts))]
+Cursors = Annotated[T, lambda cursors: ",".join(filter(None, cursors)) or None]
+
+
+class SortedBy(Struct, frozen=True):
+    """Marks rows that stay apart, in the order of these fields. With `is_limited` the request's limit cuts them."""
+
+    fields: tuple[str, ...]
+    is_reversed: bool = False
+    is_limited: bool = True
+
+    def __call__(self, lists: Sequence[Sequence[Mapping[str, object]]]) -> list[Mapping[str, object]]:
+        rows = [row for rows in lists for row in rows]
+        return sorted(rows, key=lambda row: [str(row.get(name, "")) for name in self.fields], reverse=self.is_reversed)
+
+
+OldestFirst = Annotated[list[T], SortedBy(("accepted", "id"))]
+NewestFirst = Annotated[list[T], SortedBy(("accepted", "id"), is_reversed=True)]
+LastEvents = Annotated[list[T], SortedBy(("at", "id"), is_reversed=True)]
+
+
+class _Shape(Struct, frozen=True):
+    """The mark of a type, the types of its fields, and the type of the items of a list or mapping."""
+
+    mark: object = None
+    fields: Mapping[str, object] = {}
+    item: object = object
+
+
+@cache
+def _shape_of(kind: object) -> _Shape:
+    origin, inner = get_origin(kind), get_args(kind)
+    if origin is Annotated:
+        return _Shape(mark=inner[1])
+    if origin in (Required, NotRequired):
+        return _shape_of(inner[0])
+    if origin in (Union, UnionType):
+        fields = {name: field for choice in inner for name, field in _shape_of(choice).fields.items()}
+        return _Shape(fields=fields) if fields else _shape_of(inner[0])
+    if is_typeddict(kind):
+        return _Shape(fields=get_type_hints(kind, include_extras=True))
+    return _Shape(item=inner[-1] if inner else object)
+
+
+def merge_values(values: Sequence[Any], kind: object, limit: int | None = None) -> Any:
+    """Merges values of one type. `limit` cuts its rows again: each member gave as many as the limit allows."""
+    shape, first = _shape_of(kind), next((item for item in values if item is not None), None)
+    if isinstance(shape.mark, SortedBy) and shape.mark.is_limited:
+        return shape.mark(values)[:limit]
+    if callable(shape.mark):
+        return shape.mark(values)
+    if isinstance(first, dict):
+        mappings = [item for item in values if isinstance(item, dict)]
+        return {
+            name: merge_values(
+                [item[name] for item in mappings if name in item], shape.fields.get(name, shape.item), limit
+            )
+            for name in dict.fromkeys(name for item in mappings for name in item)
+        }
+    if isinstance(first, list):
+        return _join_entries([entry for item in values if isinstance(item, list) for entry in item], shape.item)
+    if isinstance(first, bool):
+        return all(values)
+    if isinstance(first, (int, float)):
+        return sum(item for item in values if isinstance(item, (int, float)))
+    return next((item for item in values if item), first)
+
+
+def _join_entries(entries: Sequence[Any], kind: object) -> list[Any]:
+    """One list in which each identity, and each plain value, has one entry."""
+    keys = [name for name, field in _shape_of(kind).fields.items() if _shape_of(field).mark == _IDENTITY]
+    groups: dict[object, list[Any]] = {}
+    for number, entry in enumerate(entries):
+        identity = tuple(str(entry.get(key)) for key in keys) or number
+        groups.setdefault(identity if isinstance(entry, (dict, list)) else repr(entry), []).append(entry)
+    return [group[0] if len(group) == 1 else merge_values(group, kind) for group in groups.values()]
