@@ -27,7 +27,7 @@ from typing import Any
 import aiohttp
 from onebox import ESB, HERE, Served, free_port, median, run, wait_ready
 
-from esb.features.page.site import PAGES
+from esb.features.page import page_part
 
 ROUTES, TARGETS, HISTORY_HOURS = 500, 20, 48
 TABLE_ROWS, TABLE_PAGE = 50_000, "/ui/tables/plants.csv"
@@ -133,7 +133,7 @@ async def list_pages(folder: Path) -> list[str]:
             table=plan["running"][:12],
             name=next((name for part, name in names.items() if part in page.path), ""),
         )
-        for page in PAGES
+        for page in page_part.list_pages()
         if page.method == "GET" and not page.path.startswith(("/ui/tables/", "/ui/help/", "/ui/drafts/"))
     ]
     return [*paths, "/ui/config/text?sections=2", "/ui/help/tasks/edit-tables.md"]

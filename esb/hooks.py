@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING, ParamSpec, TypeVar
 import pluggy
 
 if TYPE_CHECKING:
+    from aiohttp import web
+
+    from esb.admin.api.http_api import Site
     from esb.admin.endpoints.endpoint import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart
@@ -47,6 +50,16 @@ def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
 @_spec
 def esb_endpoints() -> Sequence[Endpoint] | None:
     """Returns endpoints for the admin API."""
+
+
+@_spec
+def esb_serve(app: web.Application, site: Site) -> None:
+    """Adds addresses that are no endpoints to an admin server, of a bus or of a supervisor."""
+
+
+@_spec
+def esb_pages() -> object:
+    """Returns a `PagePart` with pages and menu entries. The feature `page` has that class, and calls this hook."""
 
 
 @_spec

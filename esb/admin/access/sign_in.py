@@ -6,13 +6,14 @@ from __future__ import annotations
 import hmac
 import logging
 import re
-from datetime import UTC
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 from urllib.parse import parse_qs
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from msgspec import Struct
 
 from esb.admin.access.logins import Login, LoginCheck, NoGroup, ProviderDown
 from esb.admin.access.openid_sign_in import OpenIdSignIn
@@ -24,7 +25,6 @@ from esb.admin.request_parsing import Forbidden
 from esb.clock import Clock
 from esb.config.credentials import hash_key
 from esb.errors import Busy, EsbError, Unauthorized
-from esb.features.page.rendering import render
 from esb.plugin.callers import Credentials
 
 log = logging.getLogger("esb.admin")
@@ -35,6 +35,19 @@ CSRF_HEADER: Final = "X-CSRF-Token"
 _OPEN_PATH: Final = re.compile(r"/login|/style\.css|/static/.+")
 _PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
 """A page of this site, with its query."""
+
+
+class SignInForm(Struct, frozen=True):
+    """The values of the form. `page` is opened after the sign-in."""
+
+    error: str
+    page: str
+    name: str
+    providers: Sequence[str]
+
+
+RENDER_FORM: Final[web.AppKey[Callable[[SignInForm], str]]] = web.AppKey("render_form")
+"""Makes the HTML of the form. The hook `esb_serve` sets it."""
 
 
 class SignIn:
@@ -69,7 +82,7 @@ class SignIn:
         elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):
             is_read = request.method == "GET"
             error = "" if is_read else "Your session has ended, and nothing was changed. Sign in and try again."
-            return self._form(401, error, request.raw_path if is_read else "/")
+            return self._form(request, 401, error, request.raw_path if is_read else "/")
         else:
             raise web.HTTPUnauthorized
         return await handler(request)
@@ -103,13 +116,15 @@ class SignIn:
         if request.method == "GET" and {"with", "state"} & request.query.keys():
             return await self._visit_provider(request)
         if TOKEN_FIELD not in request.query or request.method != "GET" or LINKS not in request.app:
-            return self._form(200)
+            return self._form(request, 200)
         if login := request.app[LINKS].redeem(request.query[TOKEN_FIELD]):
             return self._begin_session(request, login, "/")
         if self._find_in_session(session_token(request)) is not None:
             return _redirect("/")
         log.warning("admin login from %s refused: the link is used, too old or wrong", _address(request))
-        return self._form(401, "This link was used already, or is too old. The command esb page prints a new one.")
+        return self._form(
+            request, 401, "This link was used already, or is too old. The command esb page prints a new one."
+        )
 
     async def _visit_provider(self, request: web.Request) -> web.Response:
         page = asked if _PAGE_ADDRESS.fullmatch(asked := request.query.get("next", "")) else "/"
@@ -119,9 +134,9 @@ class SignIn:
             return self._begin_session(request, *await self._openid.finish(request, _address(request)))
         except Unauthorized as error:
             self._logins.refuse(_address(request), str(error))
-            return self._form(401, _to_sentence(error), page)
+            return self._form(request, 401, _to_sentence(error), page)
         except (Busy, NoGroup) as error:
-            return self._form(403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page)
+            return self._form(request, 403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page)
 
     async def _sign_in(self, request: web.Request) -> web.Response:
         if is_from_other_site(request):
@@ -134,12 +149,12 @@ class SignIn:
         try:
             login = await self._logins.check(secret, _address(request), name.strip().lower())
         except (ProviderDown, NoGroup) as error:
-            return self._form(403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page, name)
+            return self._form(request, 403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page, name)
         except Busy:
-            return self._form(429, "Too many wrong attempts. Try again in a few seconds.", page, name)
+            return self._form(request, 429, "Too many wrong attempts. Try again in a few seconds.", page, name)
         if login is None:
             text = "The user or the password is wrong." if name else "This is no key. A password needs its user."
-            return self._form(401, text, page, name)
+            return self._form(request, 401, text, page, name)
         return self._begin_session(request, login, page)
 
     def _begin_session(self, request: web.Request, login: Login, page: str) -> web.Response:
@@ -153,10 +168,13 @@ class SignIn:
         )  # fmt: skip
         return response
 
-    def _form(self, status: int, error: str = "", page: str = "/", name: str = "") -> web.Response:
-        providers = self._openid.list_providers()
-        text = render("sign_in.html", now=0, zone=UTC, error=error, page=page, name=name, providers=providers)
-        return web.Response(status=status, text=text, content_type="text/html")
+    def _form(
+        self, request: web.Request, status: int, error: str = "", page: str = "/", name: str = ""
+    ) -> web.Response:
+        if RENDER_FORM not in request.app:
+            return web.Response(status=status, text=error or "This bus has no web page. Call its API with a key.")
+        form = SignInForm(error, page, name, self._openid.list_providers())
+        return web.Response(status=status, text=request.app[RENDER_FORM](form), content_type="text/html")
 
     async def _sign_out(self, request: web.Request) -> web.Response:
         self._sessions.end(session_token(request))

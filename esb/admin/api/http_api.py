@@ -8,8 +8,9 @@ import logging
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from datetime import tzinfo
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from msgspec import Struct
 from msgspec.structs import replace
 from prometheus_client import Counter
 
@@ -67,8 +69,7 @@ from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.alerts.gauges import read_details
 from esb.features.cluster.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.features.page.local_page import open_local_port
-from esb.features.page.site import add_pages
-from esb.features.page.visit import Site
+from esb.hooks import call_hook, esb_serve
 from esb.network.server_tls import ServerTls
 
 log = logging.getLogger("esb.admin")
@@ -85,6 +86,16 @@ _SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Frame-Options": "DENY",
 }
+
+
+class Site(Struct, frozen=True, kw_only=True):
+    """One admin address, for the hook `esb_serve`. `call` gives the status and the JSON values of an endpoint for the
+    whole group, with the rights of the caller."""
+
+    name: str
+    call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
+    now: Callable[[], float]
+    zone: Callable[[], tzinfo]
 
 
 class AdminApi:
@@ -124,7 +135,7 @@ class AdminApi:
             app.router.add_route(endpoint.method, endpoint.path, self._handler(endpoint))
         app.router.add_get("/metrics", self._serve_metrics)
         app.router.add_get("/openapi.json", self._serve_openapi)
-        add_pages(app, self._site())
+        call_hook(esb_serve, app=app, site=self._site())
         app.on_response_prepare.append(_add_security_headers)
         return app
 

@@ -4,3 +4,21 @@
 
 Begin with `watcher.py`.
 """
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.features.page.page_part import PagePart
+
+NEEDS = ("page",)
+
+
+@hook
+def esb_pages() -> PagePart:
+    from esb.features.alerts.pages import PAGE_PART
+
+    return PAGE_PART

@@ -9,6 +9,9 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.features.page.page_part import PagePart
+
+NEEDS = ("page",)
 
 
 @hook
@@ -16,3 +19,10 @@ def esb_endpoints() -> Sequence[Endpoint]:
     from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
 
     return DRAFT_ENDPOINTS
+
+
+@hook
+def esb_pages() -> PagePart:
+    from esb.features.drafts.pages import PAGE_PART
+
+    return PAGE_PART

@@ -9,8 +9,14 @@ from aiohttp import web
 
 from esb.admin.request_parsing import NotFound
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
+from esb.features.page.page_part import (
+    Count,
+    MenuEntry,
+    Page,
+    PagePart,
+)
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.page.waiting_update import after_change
 
 HOME: Final = "/ui/drafts"
@@ -159,7 +165,13 @@ async def sign(visit: Visit) -> web.Response:
     return visit.redirect(url(HOME, visit.request.match_info["id"], "plan", move=moves), notice)
 
 
-DRAFT_PAGES: Final = (
+async def _count_submissions(visit: Visit) -> int:
+    """The filled forms that wait for the approval of this person."""
+    drafts = (await visit.get("/drafts"))["drafts"]
+    return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
+
+
+_PAGES: Final = (
     Page("GET", HOME, list_drafts),
     Page("POST", HOME, open_file),
     Page("GET", HOME + "/new/{name}", show_form),
@@ -172,4 +184,8 @@ DRAFT_PAGES: Final = (
     Page("POST", HOME + "/{id}/merge", merge),
     Page("POST", HOME + "/{id}/reject", reject),
     Page("POST", HOME + "/{id}/discard", discard),
+)
+_SUBMISSIONS: Final = Count("drafts", "attention", _count_submissions)
+PAGE_PART: Final = PagePart(
+    pages=_PAGES, menu=[MenuEntry("Drafts", HOME, "edit", "Change", count=_SUBMISSIONS, is_for_editors=True)]
 )

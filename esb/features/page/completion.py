@@ -16,7 +16,11 @@ from aiohttp import web
 from esb.admin.messages.message_words import batch_ids
 from esb.features.page.error_links import link_error_codes
 from esb.features.page.formats import format_number
-from esb.features.page.visit import Refused, View, Visit
+from esb.features.page.page_part import (
+    View,
+    list_menu_entries,
+)
+from esb.features.page.visit import Refused, Visit
 
 COUNTS_TIMEOUT_S = 2.0
 _UNNAMED: Final = re.compile(r'<span class="mono" data-message="([0-9a-f-]{36})">[^<]*</span>')
@@ -27,8 +31,8 @@ async def show_complete(view: View, visit: Visit) -> web.Response:
     """The response of a view, completed if it is a page."""
     response = await view(visit)
     if response.content_type == "text/html" and (html := response.text):
-        counts, drafts = await asyncio.gather(_read_counts(visit), _count_submissions(visit))
-        html = _fill_counts(html, {**counts, "drafts": drafts})
+        counts, of_features = await asyncio.gather(_read_counts(visit), _read_counts_of_features(visit))
+        html = _fill_counts(html, counts | of_features)
         response.text = await _name_messages(visit, link_error_codes(html))
     return response
 
@@ -42,13 +46,13 @@ async def _read_counts(visit: Visit) -> dict[str, int]:
     return {**{kind: len(names) for kind, names in summary["named"].items()}, **summary["held"]}
 
 
-async def _count_submissions(visit: Visit) -> int:
-    """The filled forms that wait for the approval of this person."""
-    try:
-        drafts = (await asyncio.wait_for(visit.get("/drafts"), COUNTS_TIMEOUT_S))["drafts"]
-    except (Refused, TimeoutError):
-        return 0
-    return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
+async def _read_counts_of_features(visit: Visit) -> dict[str, int]:
+    counts: dict[str, int] = {}
+    for entry in list_menu_entries():
+        if entry.count and entry.count.read:
+            with suppress(Refused, TimeoutError):
+                counts[entry.count.name] = await asyncio.wait_for(entry.count.read(visit), COUNTS_TIMEOUT_S)
+    return counts
 
 
 def _fill_counts(html: str, counts: Mapping[str, int]) -> str:

@@ -10,9 +10,11 @@ from aiohttp import web
 from esb.admin.request_parsing import BadRequest
 from esb.features.page.formats import format_count
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.page_part import (
+    list_parts,
+)
 from esb.features.page.rendering import url
 from esb.features.page.visit import Notice, Visit
-from esb.features.tables.pages import read_missing_of_causes
 
 MAX_SHOWN: Final = 50
 """Causes, and items, on one page."""
@@ -21,9 +23,8 @@ MAX_SHOWN: Final = 50
 async def show_held(visit: Visit) -> web.Response:
     selection = await read_selection(visit)
     others = [kind for kind in TITLES if selection.fields or kind != selection.kind]
-    found, replays, *queues = await asyncio.gather(
+    found, *queues = await asyncio.gather(
         visit.get("/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1"),
-        visit.get("/replays"),
         *(visit.get("/held/{kind}", kind=kind, limit=1) for kind in others),
     )
     responses = dict(zip(others, queues, strict=True))
@@ -38,12 +39,11 @@ async def show_held(visit: Visit) -> web.Response:
         found=found,
         groups=groups[:MAX_SHOWN],
         causes=len(groups),
-        missing=await read_missing_of_causes(visit, groups),
+        sections=[await part.queue_notice(visit, selection.kind, groups) for part in list_parts() if part.queue_notice],
         items=items,
         total=sum(group["count"] for group in groups) or len(items),
         tabs=[_tab(selection, kind, some) for kind, some in all_groups.items()],
         choices={name: _choices(selection, name, all_groups[selection.kind]) for name in ("route", "target")},
-        running=[run for run in replays["replays"] if (run["kind"], run["phase"]) == (selection.kind, "running")],
     )
 
 

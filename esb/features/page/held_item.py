@@ -14,9 +14,11 @@ from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_bytes
 from esb.features.page.held_selection import parse_held
+from esb.features.page.page_part import (
+    read_held_notices,
+)
 from esb.features.page.rendering import url
 from esb.features.page.visit import Notice, Refused, Visit
-from esb.features.tables.pages import read_missing_rows
 
 
 class Editor(Struct, frozen=True):
@@ -104,7 +106,7 @@ async def _render(
         editor=editor,
         row=row,
         fields=row and row.list_fields(_open_errors(letter)),
-        missing=await read_missing_rows(visit, id=letter["message"]) if letter else [],
+        sections=await read_held_notices(visit, letter["message"]) if letter else [],
         **({"notice": Notice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
     )
 

@@ -1,4 +1,4 @@
-"""The lists of all routes, all targets and the alerts."""
+"""The lists of all routes and of all targets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,3 @@ def _render_rows(visit: Visit, overview: Overview, kind: str, rows: Sequence[Row
     rows = filter_rows(rows, text)
     paging = parse_paging(visit.request.query.get(kind, ""), len(rows), ROWS_OF_PAGE)
     return visit.render("part_list.html", status=overview.status, kind=kind, rows=rows, text=text, paging=paging)
-
-
-async def list_alerts(visit: Visit) -> web.Response:
-    return visit.render("alerts/list.html", found=await visit.get("/alerts", all="1"))

@@ -16,10 +16,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.access.rights import Principal, authorize, principal_of
+from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
 from esb.errors import EsbError
 from esb.features.page.completion import show_complete
-from esb.features.page.visit import Page, Refused, Site, Visit
+from esb.features.page.page_part import Page
+from esb.features.page.visit import Refused, Visit
 
 MIN_ROUND_S: Final = 2.0
 MAX_ROUND_S: Final = 10.0
@@ -56,7 +58,7 @@ class LivePages:
 
     def __init__(self, site: Site) -> None:
         self._call = site.call
-        self._site = replace(site, call=self._call_once, notices={})
+        self._site = replace(site, call=self._call_once)
         self._round = Round(began=float("-inf"))
         self._working = asyncio.Lock()
         self._closing = asyncio.Event()
@@ -114,7 +116,7 @@ class LivePages:
 
     async def _render(self, page: Page, request: web.Request) -> Event:
         try:
-            response = await show_complete(page.view, Visit(self._site, request, is_live=True))
+            response = await show_complete(page.view, Visit(self._site, request, {}, is_live=True))
             return Event("page", response.text or "")
         except (Refused, EsbError) as error:
             return Event("stale", str(error).encode("utf-8", "backslashreplace").decode())

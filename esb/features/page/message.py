@@ -10,12 +10,14 @@ from aiohttp import web
 from esb.admin.held.failing_step import UNSAFE_CLASSES
 from esb.admin.messages.message_words import format_case, format_decision, format_outcome
 from esb.admin.messages.next_steps import class_of_code
-from esb.admin.messages.repeatable import list_repeatable
 from esb.admin.messages.step_view import MAX_BODY_CHARS
+from esb.features.page.page_part import (
+    list_parts,
+    read_held_notices,
+)
 from esb.features.page.rendering import url
 from esb.features.page.timeline import list_events
 from esb.features.page.visit import Notice, Refused, Visit
-from esb.features.tables.pages import read_missing_rows
 
 MAX_RERUN_BYTES: Final = 256_000
 """The steps of a larger message run again only on request."""
@@ -56,7 +58,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
     return visit.render(
         "message.html",
         message=message,
-        repeatable=list_repeatable(message),
+        actions=[part.message_actions(visit, message) for part in list_parts() if part.message_actions],
         journeys=journeys,
         events=list_events(journeys),
         explained=explained,
@@ -67,7 +69,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         decision=format_decision(message["trace"]),
         differing=[] if explained is None else _differing_targets(message, explained),
         queue=next((_QUEUES[state] for state in states if state in _QUEUES), ""),
-        missing=await read_missing_rows(visit, id=name) if _QUEUES.keys() & states else [],
+        sections=await read_held_notices(visit, name) if _QUEUES.keys() & states else [],
         is_unmasked=bool(unmask),
         is_masked=any(body and body.get("masked") for body in bodies),
     )

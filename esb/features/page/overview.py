@@ -70,7 +70,7 @@ def has_held(status: Mapping[str, Any], kind: str) -> bool:
 
 async def show_overview(visit: Visit) -> web.Response:
     if not visit.principal.sees_routes:
-        return visit.redirect("/ui/tables")
+        return visit.redirect(visit.list_menu()[""][0].address)
     overview, query = await read_overview(visit), visit.request.query
     text = query.get("filter", "")
     routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)

@@ -7,9 +7,12 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.features.page.page_part import (
+    Section,
+    list_parts,
+)
 from esb.features.page.parts import pause_part, read_part, resume_part
 from esb.features.page.visit import Visit
-from esb.features.tables.pages import read_tables_of_route
 
 RECENT_MESSAGES: Final = 10
 
@@ -17,12 +20,17 @@ RECENT_MESSAGES: Final = 10
 async def show_route(visit: Visit, **more: Any) -> web.Response:
     name = visit.request.match_info["name"]
     visit.routes = [name]
-    values, recent, tables = await asyncio.gather(
+    values, recent, facts = await asyncio.gather(
         read_part(visit, "route"),
         visit.get("/messages", route=name, limit=RECENT_MESSAGES),
-        read_tables_of_route(visit, name),
+        _read_facts(visit, name),
     )
-    return visit.render("route.html", messages=recent["messages"], tables=tables, **values, **more)
+    return visit.render("route.html", messages=recent["messages"], facts=facts, **values, **more)
+
+
+async def _read_facts(visit: Visit, route: str) -> list[tuple[str, Section]]:
+    found = [await part.route_facts(visit, route) for part in list_parts() if part.route_facts]
+    return [fact for facts in found for fact in facts.items()]
 
 
 async def pause(visit: Visit) -> web.Response:

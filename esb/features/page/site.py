@@ -1,19 +1,22 @@
-"""The list of all pages, and how they are served."""
+"""The pages of the core with their menu, and how all pages are served."""
 
 from __future__ import annotations
 
 import mimetypes
+from datetime import UTC
 from functools import partial
 from typing import Final
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from msgspec.structs import asdict
 
 from esb.admin.access.rights import is_from_other_site
+from esb.admin.access.sign_in import RENDER_FORM
+from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
 from esb.admin.request_parsing import NotFound
 from esb.errors import EsbError
-from esb.features.drafts.pages import DRAFT_PAGES
 from esb.features.page import (
     audit,
     bus_map,
@@ -27,32 +30,31 @@ from esb.features.page import (
     playground,
     route,
     search,
-    send_again,
     system,
     target,
     waiting_update,
 )
 from esb.features.page.completion import show_complete
 from esb.features.page.live import LivePages
-from esb.features.page.rendering import STATIC_PATH, read_static_files
-from esb.features.page.visit import Page, Refused, Site, Visit
-from esb.features.replay import pages as replays
-from esb.features.tables import grid_pages as table_grid
-from esb.features.tables import pages as tables
-from esb.features.tables import review_pages as table_review
+from esb.features.page.page_part import (
+    Count,
+    MenuEntry,
+    Page,
+    list_pages,
+)
+from esb.features.page.rendering import STATIC_PATH, read_static_files, render
+from esb.features.page.visit import Notice, Refused, Visit
 
 PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
     Page("GET", "/ui/routes", lists.list_routes, is_live=True),
     Page("GET", "/ui/targets", lists.list_targets, is_live=True),
-    Page("GET", "/ui/alerts", lists.list_alerts, is_live=True),
     Page("GET", "/ui/help", help.show_search),
     Page("GET", "/ui/help/{path:.*}", help.show_page),
     Page("GET", "/ui/map", bus_map.show_map, is_live=True),
     Page("GET", "/ui/messages", search.show_search),
     Page("GET", "/ui/messages/{id}", message.show_message),
     Page("POST", "/ui/messages/{id}", message.show_unmasked),
-    Page("POST", "/ui/messages/{id}/again", send_again.send_again),
     Page("GET", "/ui/playground", playground.show_playground),
     Page("POST", "/ui/playground", playground.try_message),
     Page("GET", "/ui/held/{kind}", held.show_held),
@@ -62,11 +64,6 @@ PAGES: Final = (
     Page("GET", "/ui/held/{kind}/item/{id}", held_item.show_item),
     Page("POST", "/ui/held/{kind}/item/{id}/unmask", held_item.unmask),
     Page("POST", "/ui/held/{kind}/item/{id}/fix", held_item.fix),
-    Page("GET", "/ui/held/{kind}/replay", replays.show_dry_run),
-    Page("POST", "/ui/held/{kind}/replay", replays.start),
-    Page("GET", "/ui/replays", replays.list_replays, is_live=True),
-    Page("GET", "/ui/replays/{name}", replays.show_replay, is_live=True),
-    Page("POST", "/ui/replays/{name}/stop", replays.stop),
     Page("GET", "/ui/routes/{name}", route.show_route, is_live=True),
     Page("POST", "/ui/routes/{name}/pause", route.pause),
     Page("POST", "/ui/routes/{name}/resume", route.resume),
@@ -77,11 +74,7 @@ PAGES: Final = (
     Page("POST", "/ui/targets/{name}/update", waiting_update.update),
     Page("POST", "/ui/targets/{name}/now", target.retry_now),
     Page("POST", "/ui/targets/{name}/probe", target.probe),
-    *tables.PAGES,
-    *table_grid.PAGES,
-    *table_review.PAGES,
     Page("GET", "/ui/config", configuration.show_running),
-    *DRAFT_PAGES,
     Page("GET", "/ui/config/text", configuration.show_text),
     Page("GET", "/ui/config/plan", configuration.show_plan),
     Page("POST", "/ui/config/apply", configuration.apply),
@@ -92,28 +85,46 @@ PAGES: Final = (
     Page("GET", "/ui/system/log", system.show_log),
     Page("GET", "/ui/audit", audit.show_audit, is_live=True),
 )
+MENU: Final = (
+    MenuEntry("Overview", "/", "overview", rank=10),
+    MenuEntry("Routes", "/ui/routes", "route", rank=20, count=Count("routes")),
+    MenuEntry("Targets", "/ui/targets", "target", rank=25, count=Count("targets")),
+    MenuEntry("Map", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
+    MenuEntry("Messages", "/ui/messages", "message", rank=40),
+    MenuEntry("Dead letters", "/ui/held/dead", "dead", "Held", rank=10, count=Count("dead", "failing")),
+    MenuEntry(
+        "Quarantine", "/ui/held/quarantine", "quarantine", "Held", rank=20, count=Count("quarantine", "attention")
+    ),
+    MenuEntry("Parked", "/ui/held/parked", "parked", "Held", rank=30, count=Count("parked", "attention")),
+    MenuEntry("Configuration", "/ui/config", "config", "Change", rank=20, endpoint=("GET", "/config")),
+    MenuEntry("Playground", "/ui/playground", "play", "Change", rank=90, endpoint=("POST", "/playground")),
+    MenuEntry("System", "/ui/system", "system", "Bus", rank=10, endpoint=("GET", "/system")),
+    MenuEntry("Audit", "/ui/audit", "audit", "Bus", rank=20, endpoint=("GET", "/actions")),
+    MenuEntry("Help", "/ui/help", "help", "Bus", rank=90, is_for_editors=True),
+)
 RETRY_S: Final = 2
 _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not ready"}
 
 
 def add_pages(app: web.Application, site: Site) -> None:
-    """Adds all pages and their static files to an application."""
-    live = LivePages(site)
+    """Adds all pages, their static files and the sign-in form to an application."""
+    live, notices = LivePages(site), dict[str, Notice]()
+    app[RENDER_FORM] = lambda form: render("sign_in.html", now=0, zone=UTC, **asdict(form))
     app.on_shutdown.append(live.close)
-    for page in PAGES:
-        app.router.add_route(page.method, page.path, _handler(site, page, live))
-    app.router.add_get("/ui/{rest:.*}", _handler(site, Page("GET", "/ui/", _refuse_unknown), live))
+    for page in list_pages():
+        app.router.add_route(page.method, page.path, _handler(site, page, live, notices))
+    app.router.add_get("/ui/{rest:.*}", _handler(site, Page("GET", "/ui/", _refuse_unknown), live, notices))
     app.router.add_get(STATIC_PATH + "{name}", _serve_static)
     app.router.add_get("/style.css", _serve_static)  # its address in earlier versions
 
 
-def _handler(site: Site, page: Page, live: LivePages) -> Handler:
+def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, Notice]) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
         if page.method == "POST" and is_from_other_site(request):
             raise web.HTTPForbidden
         if page.is_live and request.headers.get("Accept") == "text/event-stream":
             return await live.stream(page, request)
-        return await show_complete(partial(_respond, page), Visit(site, request, is_live=page.is_live))
+        return await show_complete(partial(_respond, page), Visit(site, request, notices, is_live=page.is_live))
 
     return handle
 

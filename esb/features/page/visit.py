@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from datetime import tzinfo
+from collections.abc import Collection, Mapping
 from typing import Any, Final, Literal
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.refusal_audit import PAGE_REFUSAL
-from esb.admin.access.rights import Principal, authorize, principal_of, require_access
+from esb.admin.access.rights import authorize, principal_of, require_access
+from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
-from esb.admin.endpoints import Endpoint, find_endpoint
+from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
+from esb.features.page.page_part import MenuEntry, Section, list_menu_entries
 from esb.features.page.rendering import render
 
 NOTICE_COOKIE: Final = "esb_notice"
@@ -41,22 +42,12 @@ class Notice(Struct, frozen=True):
     detail: str = ""
 
 
-class Site(Struct, frozen=True, kw_only=True):
-    """The shared state of all pages at one admin address. `call` gives the status and the JSON values of an endpoint
-    for the whole group, with the rights of the caller."""
-
-    name: str
-    call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
-    now: Callable[[], float]
-    zone: Callable[[], tzinfo]
-    notices: dict[str, Notice] = {}
-
-
 class Visit:
-    """The request of a browser, as a page sees it."""
+    """The request of a browser, as a page sees it. `notices` wait for the browsers at this admin address."""
 
-    def __init__(self, site: Site, request: web.Request, *, is_live: bool = False) -> None:
+    def __init__(self, site: Site, request: web.Request, notices: dict[str, Notice], *, is_live: bool = False) -> None:
         self.site = site
+        self._notices = notices
         self.request = request
         self.principal = principal_of(request)
         self.is_live = is_live
@@ -99,6 +90,14 @@ class Visit:
             return str(error)[:1].upper() + str(error)[1:]
         return ""
 
+    def list_menu(self) -> dict[str, list[MenuEntry]]:
+        """The entries of the menu for this person, by group. The short menu of an editor has no groups."""
+        sees_routes, menu = self.principal.sees_routes, dict[str, list[MenuEntry]]()
+        for entry in list_menu_entries():
+            if (sees_routes or entry.is_for_editors) and not (entry.endpoint and self.refusal(*entry.endpoint)):
+                menu.setdefault(entry.group if sees_routes else "", []).append(entry)
+        return menu
+
     async def form(self) -> Mapping[str, str]:
         """The text fields of the posted form. Raises BadRequest."""
         return {name: values[0] for name, values in (await self.form_lists()).items()}
@@ -117,29 +116,20 @@ class Visit:
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
         """A template as the response, with the notice that waits for this browser."""
-        values.setdefault("notice", self.site.notices.pop(self.request.cookies.get(NOTICE_COOKIE, ""), None))
-        text = render(template, now=self.site.now(), zone=self.site.zone(), visit=self, **values)
+        values.setdefault("notice", self._notices.pop(self.request.cookies.get(NOTICE_COOKIE, ""), None))
+        text = self.render_section(template, **values).html
         return web.Response(status=http_status, text=text, content_type="text/html")
+
+    def render_section(self, template: str, /, **values: object) -> Section:
+        return Section(render(template, now=self.site.now(), zone=self.site.zone(), visit=self, **values))
 
     def redirect(self, address: str, notice: Notice | None = None) -> web.Response:
         """Sends the browser to a page, which shows the notice."""
         response = web.Response(status=303, headers={"Location": address})
         if notice is not None:
-            notices, token = self.site.notices, secrets.token_urlsafe(16)
+            notices, token = self._notices, secrets.token_urlsafe(16)
             if len(notices) >= MAX_NOTICES:
                 del notices[next(iter(notices))]
             notices[token] = notice
             response.set_cookie(NOTICE_COOKIE, token, max_age=60, httponly=True, samesite="Strict")
         return response
-
-
-View = Callable[[Visit], Awaitable[web.Response]]
-
-
-class Page(Struct, frozen=True):
-    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
-
-    method: Literal["GET", "POST"]
-    path: str
-    view: View
-    is_live: bool = False

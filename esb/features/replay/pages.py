@@ -8,8 +8,16 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.messages.repeatable import list_repeatable
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.page_part import (
+    MenuEntry,
+    Page,
+    PagePart,
+    Section,
+)
 from esb.features.page.rendering import command, url
+from esb.features.page.send_again import send_again
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay.replay_trials import DEFAULT_WAIT
@@ -79,3 +87,25 @@ async def stop(visit: Visit) -> web.Response:
     else:
         notice = Notice("info", "The replay had ended before.")
     return visit.redirect(url("/ui/replays", name), notice)
+
+
+async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
+    running = [
+        run for run in (await visit.get("/replays"))["replays"] if (run["kind"], run["phase"]) == (kind, "running")
+    ]
+    return visit.render_section("replay/running.html", running=running)
+
+
+PAGE_PART: Final = PagePart(
+    pages=(
+        Page("POST", "/ui/messages/{id}/again", send_again),
+        Page("GET", "/ui/held/{kind}/replay", show_dry_run),
+        Page("POST", "/ui/held/{kind}/replay", start),
+        Page("GET", "/ui/replays", list_replays, is_live=True),
+        Page("GET", "/ui/replays/{name}", show_replay, is_live=True),
+        Page("POST", "/ui/replays/{name}/stop", stop),
+    ),
+    menu=[MenuEntry("Replays", "/ui/replays", "replay", "Held")],
+    queue_notice=_show_running,
+    message_actions=lambda visit, message: visit.render_section("send_again.html", repeatable=list_repeatable(message)),
+)

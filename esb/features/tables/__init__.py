@@ -9,6 +9,9 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.features.page.page_part import PagePart
+
+NEEDS = ("page", "replay", "drafts")
 
 
 @hook
@@ -16,3 +19,17 @@ def esb_endpoints() -> Sequence[Endpoint]:
     from esb.features.tables.endpoints import TABLES_ENDPOINTS
 
     return TABLES_ENDPOINTS
+
+
+@hook
+def esb_pages() -> PagePart:
+    from esb.features.page.page_part import PagePart
+    from esb.features.tables import grid_pages, pages, review_pages
+
+    return PagePart(
+        pages=(*pages.PAGES, *grid_pages.PAGES, *review_pages.PAGES),
+        menu=pages.MENU,
+        queue_notice=pages.show_missing_of_causes,
+        held_notice=pages.show_missing_of_message,
+        route_facts=pages.link_tables_of_route,
+    )

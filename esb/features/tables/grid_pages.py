@@ -10,7 +10,8 @@ import msgspec
 from aiohttp import web
 
 from esb.admin.request_parsing import BadRequest
-from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.page.page_part import Page
+from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.tables.pages import ROWS_OF_PAGE, read_rows, refusal_notice, table_of, table_url
 
 _READ_ROWS: Final = 2 * ROWS_OF_PAGE

@@ -11,8 +11,14 @@ from aiohttp import web
 
 from esb.config.sections.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
+from esb.features.page.page_part import (
+    Count,
+    MenuEntry,
+    Page,
+    Section,
+)
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.page.visit import Notice, Refused, Visit
 
 ROWS_OF_PAGE: Final = 50
 CHANGES_OF_PAGE: Final = 20
@@ -64,20 +70,25 @@ async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[Ma
     return [row for name in names[:MAX_SEARCHES] for row in await read_missing_rows(visit, table=name)]
 
 
-async def read_missing_of_causes(visit: Visit, groups: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+async def show_missing_of_message(visit: Visit, message_id: str) -> Section:
+    return visit.render_section("tables/missing.html", missing=await read_missing_rows(visit, id=message_id))
+
+
+async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[Mapping[str, Any]]) -> Section:
     """All missing rows of the tables in which the examples of these causes lack a row."""
     examples = [group["example"] for group in groups if not group["target"]][:MAX_SEARCHES]
     names = {row["table"] for example in examples for row in await read_missing_rows(visit, id=example)}
-    return await _read_missing_of_tables(visit, sorted(names))
+    return visit.render_section("tables/missing.html", missing=await _read_missing_of_tables(visit, sorted(names)))
 
 
-async def read_tables_of_route(visit: Visit, route: str) -> list[str]:
-    """The names of the route's table files that the person may read; none when they cannot be listed."""
+async def link_tables_of_route(visit: Visit, route: str) -> dict[str, Section]:
+    """Links to the route's table files that the person may read; none when they cannot be listed."""
     try:
         tables = (await visit.get("/tables"))["tables"]
     except Refused:
-        return []
-    return [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
+        return {}
+    names = [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
+    return {"Tables": visit.render_section("tables/links.html", tables=names)} if names else {}
 
 
 async def list_tables(visit: Visit) -> web.Response:
@@ -140,4 +151,7 @@ PAGES: Final = (
     Page("GET", "/ui/tables/{name}/history", show_history),
     Page("GET", "/ui/tables/{name}/messages", show_affected),
     Page("POST", "/ui/tables/{name}/messages", finish_change),
+)
+MENU: Final = (
+    MenuEntry("Tables", "/ui/tables", "table", "Change", rank=10, count=Count("tables"), is_for_editors=True),
 )

@@ -8,8 +8,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.features.page.page_part import Page
 from esb.features.page.time_fields import with_offset
-from esb.features.page.visit import Notice, Page, Refused, Visit
+from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.tables.grid_pages import leave_ended_draft, parse_field
 from esb.features.tables.pages import as_sentences, refusal_notice, table_url
 

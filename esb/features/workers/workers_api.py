@@ -25,6 +25,7 @@ from esb.admin.api.http_api import (
     PROVIDER_PATH,
     USERS_PATH,
     AdminApi,
+    Site,
     serve_application,
 )
 from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
@@ -46,7 +47,6 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
 from esb.features.cluster.cluster_query import SCOPE_HEADER
 from esb.features.drafts.applying import APPLY_PATH, apply_in_workers
-from esb.features.page.visit import Site
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.admin")

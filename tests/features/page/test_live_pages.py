@@ -13,9 +13,11 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from esb.admin.access.rights import FIND_PRINCIPAL, Principal
+from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
 from esb.features.page import live
-from esb.features.page.visit import Page, Site, Visit
+from esb.features.page.page_part import Page
+from esb.features.page.visit import Visit
 
 
 class Room:

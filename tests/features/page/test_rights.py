@@ -24,11 +24,11 @@ from esb import Reply
 from esb.admin.access.payload_audit import describe_view
 from esb.admin.access.quoted_values import hide_quoted
 from esb.admin.access.rights import ROLES, Principal
+from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.errors import DeliveryError, Rejected, StoreError, Unavailable
 from esb.features.page.live import LivePages
-from esb.features.page.site import PAGES
-from esb.features.page.visit import Site
+from esb.features.page.page_part import list_pages
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -97,7 +97,7 @@ async def list_views(bus: PageBus, actor: str) -> list[str]:
 
 async def test_nothing_but_the_form_and_static_files_is_open_without_signing_in(bus: PageBus) -> None:
     routes = [(route.method, route.resource.canonical) for route in bus.client.app.router.routes()]
-    assert len(routes) > len(list_endpoints()) + len(PAGES)
+    assert len(routes) > len(list_endpoints()) + len(list_pages())
     for method, path in routes:
         if path not in ("/login", "/logout", "/style.css", "/static/{name}"):
             response = await bus.client.request(method, next(fill(path, ["x"])), allow_redirects=False)
@@ -133,7 +133,7 @@ async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: Page
     token = await sign_in(bus.client, "", "vera")
     form = {"csrf": token, "reason": "try", "all": "1", "route": "orders", "target": "erp", "id": ids[0]}
     try:
-        for page in PAGES:
+        for page in list_pages():
             for path in fill(page.path, ids[:1]) if page.method == "POST" else ():
                 assert (await bus.client.post(path, data={**form, "csrf": ""})).status == 403, path
                 assert (await bus.client.post(path, data=form, allow_redirects=False)).status < 500, path
@@ -147,7 +147,7 @@ async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_witho
     ids = await list_ids(bus)
     deliveries = [row["id"] for uid in ids for row in (await read(bus, "vera", f"/messages/{uid}"))["deliveries"]]
     showing = set()
-    for item in (*list_endpoints(), *PAGES):
+    for item in (*list_endpoints(), *list_pages()):
         takes = {parameter.name for parameter in getattr(item, "parameters", ())}
         query = [(name, "1") for name in ("body", "answers", "steps") if name in takes]
         query += [("ids", name) for name in deliveries if item.path == "/deliveries"]
@@ -255,7 +255,7 @@ async def test_no_endpoint_and_no_page_gives_the_text_of_an_hl7_answer_without_t
             await own.harness.settled()
         own.harness.bus.services.health("target.erp", "degraded", f"late refusal: {error_of(answers[0])}")
         ids = await list_ids(own)
-        for item in (*list_endpoints(), *PAGES):
+        for item in (*list_endpoints(), *list_pages()):
             for path in fill(item.path, ids) if item.method == "GET" and not item.path.endswith("/plan") else ():
                 text = await (await own.client.get(path, headers=bearer("adam"))).text()
                 assert MARK not in text, (path, text[max(0, text.find(MARK) - 150) :][:200])

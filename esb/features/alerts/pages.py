@@ -1,0 +1,25 @@
+"""The page of the alerts."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from aiohttp import web
+
+from esb.features.page.page_part import (
+    Count,
+    MenuEntry,
+    Page,
+    PagePart,
+)
+from esb.features.page.visit import Visit
+
+
+async def list_alerts(visit: Visit) -> web.Response:
+    return visit.render("alerts/list.html", found=await visit.get("/alerts", all="1"))
+
+
+PAGE_PART: Final = PagePart(
+    pages=[Page("GET", "/ui/alerts", list_alerts, is_live=True)],
+    menu=[MenuEntry("Alerts", "/ui/alerts", "alert", count=Count("alerts", "failing"))],
+)

@@ -1,0 +1,102 @@
+"""The share of a feature in the web page: its pages, its entries of the menu, and its sections of shared pages.
+
+Its folders `templates/` and `static/` are found by their names."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Literal, get_args
+
+from aiohttp import web
+from msgspec import Struct
+
+from esb.hooks import call_hook, esb_pages
+
+if TYPE_CHECKING:
+    from esb.features.page.visit import Visit
+
+View = Callable[["Visit"], Awaitable[web.Response]]
+MenuGroup = Literal["", "Held", "Change", "Bus"]
+
+
+class Page(Struct, frozen=True):
+    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
+
+    method: Literal["GET", "POST"]
+    path: str
+    view: View
+    is_live: bool = False
+
+
+class Count(Struct, frozen=True):
+    """The number beside an entry of the menu. Without `read` it is the one with this name in `/summary`."""
+
+    name: str
+    tone: Literal["", "attention", "failing"] = ""
+    read: Callable[[Visit], Awaitable[int]] | None = None
+
+
+class MenuEntry(Struct, frozen=True):
+    """A link in the menu, with an icon of `icons.html`. The entries of a group are sorted by `rank`."""
+
+    text: str
+    address: str
+    icon: str
+    group: MenuGroup = ""
+    rank: int = 50
+    count: Count | None = None
+    endpoint: tuple[str, str] | None = None
+    """The entry is hidden from a person who may not call this method and path."""
+    is_for_editors: bool = False
+    """A person who sees no route gets the entry too."""
+
+
+class Section(Struct, frozen=True):
+    """A rendered template that another one shows, made by `Visit.render_section`."""
+
+    html: str
+
+    def __html__(self) -> str:
+        return self.html
+
+
+class PagePart(Struct, frozen=True, kw_only=True):
+    """The result of the hook `esb_pages`."""
+
+    pages: Sequence[Page] = ()
+    menu: Sequence[MenuEntry] = ()
+    queue_notice: Callable[[Visit, str, Sequence[Mapping[str, Any]]], Awaitable[Section]] | None = None
+    """Shown above the held items of this kind, which have these causes."""
+    held_notice: Callable[[Visit, str], Awaitable[Section]] | None = None
+    """Shown on the pages of the held message with this id."""
+    message_actions: Callable[[Visit, Mapping[str, Any]], Section] | None = None
+    """Forms on the page of this message."""
+    route_facts: Callable[[Visit, str], Awaitable[Mapping[str, Section]]] | None = None
+    """Facts about the route with this name, by their titles."""
+
+
+@cache
+def list_parts() -> Sequence[PagePart]:
+    """The parts of all features, the last one first."""
+    parts: list[PagePart] = []
+    for part in reversed(call_hook(esb_pages)):
+        if not isinstance(part, PagePart):
+            raise TypeError(f"esb_pages must return a PagePart, not {type(part).__name__}")
+        parts.append(part)
+    return parts
+
+
+def list_pages() -> list[Page]:
+    return [page for part in list_parts() for page in part.pages]
+
+
+@cache
+def list_menu_entries() -> Sequence[MenuEntry]:
+    """All entries, in the order of the menu."""
+    entries = [entry for part in list_parts() for entry in part.menu]
+    return sorted(entries, key=lambda entry: (get_args(MenuGroup).index(entry.group), entry.rank))
+
+
+async def read_held_notices(visit: Visit, message_id: str) -> list[Section]:
+    return [await part.held_notice(visit, message_id) for part in list_parts() if part.held_notice]
