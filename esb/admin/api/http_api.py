@@ -51,6 +51,7 @@ from esb.admin.api.addresses import (
     page_address,
     short_socket_path,
 )
+from esb.admin.api.members import SCOPE_HEADER, ClusterQuery
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
@@ -67,7 +68,6 @@ from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.alerts.gauges import read_details
-from esb.features.cluster.cluster_query import SCOPE_HEADER, ClusterQuery
 from esb.features.page.local_page import open_local_port
 from esb.hooks import call_hook, esb_serve
 from esb.network.server_tls import ServerTls

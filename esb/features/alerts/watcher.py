@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from esb.admin.api.members import ClusterQuery, find_endpoint
 from esb.admin.control_bus import create_control_bus
 from esb.admin.serializers import to_plain
 from esb.clock import sleep_or_event
@@ -30,7 +31,6 @@ from esb.features.alerts.lifecycle import after_attempt, date_findings, update_i
 from esb.features.alerts.notification import describe_incident
 from esb.features.alerts.records import AlertIncident, Finding, FindingKey, Notice, list_forgotten, read_incidents
 from esb.features.alerts.trends import Trends
-from esb.features.cluster.cluster_query import ClusterQuery, find_endpoint
 
 log = logging.getLogger("esb.alerts")
 

@@ -28,6 +28,7 @@ from esb.admin.api.http_api import (
     Site,
     serve_application,
 )
+from esb.admin.api.members import SCOPE_HEADER
 from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
 from esb.admin.api.problem_responses import problem
 from esb.admin.changes.applying import CANNOT_PROMOTE, NoCanary
@@ -45,7 +46,6 @@ from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
-from esb.features.cluster.cluster_query import SCOPE_HEADER
 from esb.features.drafts.applying import APPLY_PATH, apply_in_workers
 from esb.redaction import Secrets
 

@@ -18,6 +18,7 @@ from support.users import SECTIONS, bearer, limited_user, sign_in
 
 from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
+from esb.admin.api.members import ClusterQuery, find_endpoint
 from esb.admin.api.merge_responses import MemberResponse, merge_responses, merge_values
 from esb.admin.api.problem_responses import error_response
 from esb.admin.control_bus import create_control_bus
@@ -27,7 +28,6 @@ from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
 from esb.config.model import Right, UserSpec
 from esb.errors import ConfigError, Rejected
-from esb.features.cluster.cluster_query import ClusterQuery, find_endpoint
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
