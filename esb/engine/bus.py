@@ -383,7 +383,9 @@ async def open_bus(
         if before_start is not None:
             before_start(bus)
         stack.enter_context(bus.watchdog.watching())
-        requests = RequestHandler(store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned)
+        requests = RequestHandler(
+            store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned, workers.handlers if workers else {}
+        )
         await stack.enter_async_context(bus.cluster.workers.serve(requests))
         await bus.start()
         try:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from functools import reduce
+from operator import or_
 from typing import Any
 
 import msgspec
@@ -26,25 +28,27 @@ from esb.features.workers.other_positions import read_all_positions
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.interfaces import Accept, PlanResult
 
-_decode_request = msgspec.msgpack.Decoder(WorkerRequest | CounterCall).decode
-
 
 class RequestHandler:
     """Handles one request. `accept` returns the acceptor for the names of route and source; `wait_for_outcome` returns
-    when a message is planned completely."""
+    when a message is planned completely. `handlers` answer the requests of other features, by their type."""
 
     def __init__(
         self,
         store: Store,
         accept: Callable[[str, str], Accept],
         wait_for_outcome: Callable[[str], Awaitable[PlanResult]],
+        handlers: Mapping[type, Callable[..., Awaitable[object]]] = {},
     ) -> None:
+        kinds: list[Any] = [WorkerRequest, CounterCall, *handlers]
+        self._decode = msgspec.msgpack.Decoder(reduce(or_, kinds)).decode
+        self._handlers = handlers
         self._store = store
         self._accept = accept
         self._wait_for_outcome = wait_for_outcome
 
     async def __call__(self, request: Raw) -> Any:
-        match _decode_request(request):
+        match self._decode(request):
             case AcceptRequest(route, source, messages):
                 return [
                     to_result(item)
@@ -58,6 +62,8 @@ class RequestHandler:
                 return await asked.answer(self._store)
             case CounterCall(inner):
                 return await LocalOwner(self._store).request(inner)
+            case other:
+                return await self._handlers[type(other)](other)
 
     async def _accept_messages(self, route: str, source: str, messages: Any) -> Any:
         try:

@@ -39,6 +39,7 @@ class WorkerGroup:
         self.count = count
         self._folder = folder
         self._clients: dict[int, WorkerClient] = {}
+        self.handlers: dict[type, Callable[..., Awaitable[object]]] = {}
 
     @property
     def folder(self) -> Path:
@@ -72,6 +73,10 @@ class WorkerGroup:
         if number not in self._clients:
             self._clients[number] = WorkerClient(f"worker {number}", self.store_folder(number) / "crew.sock")
         return await self._clients[number].request(content, reply_type)
+
+    def add_handler(self, kind: type[T], handle: Callable[[T], Awaitable[object]]) -> None:
+        """Lets another feature answer requests of its own, which are tagged Structs. Call it before the bus starts."""
+        self.handlers[kind] = handle
 
     def serve(self, handle: Callable[[Raw], Awaitable[Any]]) -> AbstractAsyncContextManager[None]:
         """Handles requests of the other workers while the block runs."""
