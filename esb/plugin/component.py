@@ -1,4 +1,8 @@
-"""The declaration of a component: everything that the bus knows about it before it is opened."""
+"""The declaration of a component: everything that the bus knows about it before it is opened.
+
+Each subject has a class. They form a chain, because plugins pass all fields to one constructor, and a Struct can have
+only one base with fields.
+"""
 
 from __future__ import annotations
 
@@ -105,12 +109,8 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
 O = TypeVar("O", bound=Struct)  # noqa: E741
 
 
-@renamed(
-    claims="exclusive_names", alone="single_node", closed="on_closed", gone="on_removed", harmless="safe_to_repeat",
-    rivals="shadow_targets",
-)  # fmt: skip
-class Component(Struct, Generic[O], frozen=True, kw_only=True):
-    """The declaration of a component. Parsing, lint, docs, the editor's schema and a test follow from it."""
+class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
+    """The fields of every kind of component."""
 
     kind: Kind
     name: str
@@ -172,14 +172,20 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     codec adds. `path.plant` names a field within a field, `*` any field. `esb check` warns of other names; without
     this it accepts all. The bus adds those of `Caller.about`."""
 
-    # Sources and targets
+
+class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
+    """Adds the fields that sources and targets share."""
+
     probe: Callable[[O, Context], Awaitable[str]] | None = None
     """Connects and logs in, but sends nothing. Returns a description."""
     check_files: Callable[[O, Context], object] | None = None
     """Reads the files that describe the peer, such as a WSDL, and raises OptionError; connects to nothing. The
     component is opened again when a file in `contracts` has changed."""
 
-    # Sources
+
+class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
+    """Adds the fields of a source."""
+
     placement: Literal["every node", "one node"] = "every node"
     single_node: Callable[[O], bool] | None = None
     """With these options the source runs on one node, whatever its `placement` is."""
@@ -209,7 +215,10 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """Sets the position at the broker while the source is closed, and returns the next offset of each partition that
     it has set. Raises OptionError for a wrong position, and DeliveryError."""
 
-    # Targets
+
+class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
+    """Adds the fields of a target."""
+
     idempotent: Literal["yes", "by id", "no"] = "no"
     """Whether a repeated delivery has no further effect: always, when the peer gets the delivery id, or never."""
     safe_to_repeat: Callable[[O], bool] | None = None
@@ -228,7 +237,10 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """Replaces `probe` for an operator, and may send a request without effect. Returns whether the answer proves that
     the target works, and a description."""
 
-    # Codecs
+
+class _CodecFields(_TargetFields[O], Generic[O], frozen=True, kw_only=True):
+    """Adds the fields of a codec."""
+
     reading: frozenset[str] = frozenset()
     """The options that only a `read` uses."""
     writing: frozenset[str] = frozenset()
@@ -240,7 +252,10 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     tree: TreeRules = TreeRules()
     """The meaning of the codec's trees for expressions, paths and contracts."""
 
-    # Steps
+
+class _StepFields(_CodecFields[O], Generic[O], frozen=True, kw_only=True):
+    """Adds the fields of a step."""
+
     effect: Callable[[O], StepEffect] | None = None
     """The step's effect with these options: on the body, on the message, and the sections that it uses."""
     stateful: bool = False
@@ -249,6 +264,14 @@ class Component(Struct, Generic[O], frozen=True, kw_only=True):
     """The targets that the step sends requests to. It is then a `RemoteStep`."""
     inner: Callable[[O], Sequence[Inner]] | None = None
     """The lists of steps within the step. It is then a `Block`."""
+
+
+@renamed(
+    claims="exclusive_names", alone="single_node", closed="on_closed", gone="on_removed", harmless="safe_to_repeat",
+    rivals="shadow_targets",
+)  # fmt: skip
+class Component(_StepFields[O], Generic[O], frozen=True, kw_only=True):
+    """The declaration of a component. Parsing, lint, docs, the editor's schema and a test follow from it."""
 
     # Old names
     claims: Callable[[O], Sequence[str]] | UnsetType | None = UNSET

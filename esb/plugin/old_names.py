@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from inspect import getattr_static
 from typing import Any, Final, Protocol, TypeVar, cast
 
 from msgspec import UNSET, Struct
@@ -35,7 +36,7 @@ def renamed(**names: str) -> Callable[[C], C]:
         for old, new in names.items():
             if old in vars(kind):
                 setattr(kind, f"_{old}", vars(kind)[old])
-            setattr(kind, old, vars(kind)[new])
+            setattr(kind, old, getattr_static(kind, new))
         kind.__init_subclass__ = classmethod(alias_overrides)
         return kind
 

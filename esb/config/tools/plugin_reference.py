@@ -58,9 +58,14 @@ def read_words() -> Words:
     return tomli.loads(files("esb.config.tools").joinpath("plugin_words.toml").read_text("utf-8"))
 
 
+def _parts(kind: type) -> list[type]:
+    """A class, behind the private bases that declare some of its fields."""
+    return [*(base for base in kind.__mro__ if base.__name__[0] == "_" and base.__module__ == kind.__module__), kind]
+
+
 def list_members(kind: type) -> dict[str, str]:
     """The public fields, properties and methods of a class, each with its type and default."""
-    members = {name: str(annotation) for name, annotation in kind.__annotations__.items()}
+    members = {name: str(annotation) for part in _parts(kind) for name, annotation in part.__annotations__.items()}
     for field in msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else ():
         if isinstance(field.default, str | int | float | tuple):
             members[field.name] += f" = {field.default!r}".replace("'", '"')
@@ -96,10 +101,11 @@ def _class_lines(kind: type, words: Mapping[str, list[str]]) -> Iterator[str]:
 
 def field_docstrings(kind: type) -> dict[str, str]:
     """The text below each field of a class, in one line."""
-    (definition,) = ast.parse(inspect.getsource(kind)).body
-    assert isinstance(definition, ast.ClassDef)
+    definitions = ast.parse("".join(map(inspect.getsource, _parts(kind)))).body
     return {
         ast.unparse(field.target): " ".join(str(ast.literal_eval(text.value)).split())
+        for definition in definitions
+        if isinstance(definition, ast.ClassDef)
         for field, text in pairwise(definition.body)
         if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr)
     }
