@@ -273,11 +273,6 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
         """The routes that its steps send requests to."""
         return tuple(route for step in self.do for route in map(requested_route, step.callees) if route is not None)
 
-    @property
-    def next_routes(self) -> tuple[str, ...]:
-        """The routes that its messages may enter, by a handover or by a request, and those that get responses."""
-        return (*(name for to in self.recipients if (name := to.route or to.response)), *self.called_routes)
-
 
 class TargetBacklog(Struct, frozen=True, forbid_unknown_fields=True):
     """The backlog of one target at which its sources are refused. None: a quarter of the outbox limit."""

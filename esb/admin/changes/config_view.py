@@ -22,6 +22,7 @@ from esb.admin.request_parsing import check_name, parse_limit
 from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.topics import retention_by_name
 from esb.config.tools import describe
 from esb.config.tools.diff import compare_configs, compare_files
@@ -212,7 +213,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
-        "from_routes": [name for name, other in bus.config.routes.items() if route.name in other.next_routes],
+        "from_routes": RouteGraph(bus.config.routes, DIRECT_EDGES).preceding()[route.name],
         "steps": [_describe_step(step, mask) for step in route.do],
         "cases": [
             {

@@ -16,6 +16,7 @@ from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import restore_config
 from esb.config.model import Config, RouteSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
@@ -268,9 +269,7 @@ async def open_replanner(
 
 def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
     """These routes and the routes that their messages may enter, in the order of the configuration."""
-    found = set(names) & config.routes.keys()
-    while more := {route for name in found for route in config.routes[name].next_routes} - found:
-        found |= more
+    found = RouteGraph(config.routes, DIRECT_EDGES).paths(names)
     return {name: spec for name, spec in config.routes.items() if name in found}
 
 

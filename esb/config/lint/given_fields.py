@@ -12,6 +12,7 @@ from esb.config.contracts.waivers import WAIVED_KEY
 from esb.config.lint.fields_read import FieldPath, fields_read
 from esb.config.lint.variables import Reading, route_readings
 from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics, closest_name, suggest_name
@@ -97,11 +98,9 @@ class GivenFields:
     @cached_property
     def _senders(self) -> Mapping[str, list[RouteSpec]]:
         """The routes whose messages enter each route with their `source`."""
-        senders = defaultdict(list)
-        for route in self._config.routes.values():
-            for name in (*(to.route for to in route.recipients if to.route), *route.called_routes):
-                senders[name].append(route)
-        return senders
+        routes = self._config.routes
+        senders = RouteGraph(routes, ("handover", "call")).preceding()
+        return {name: [routes[other] for other in names] for name, names in senders.items()}
 
     @cached_property
     def _response_routes(self) -> frozenset[str]:

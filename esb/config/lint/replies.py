@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from esb.config.model import Config, Place, RecipientSpec, ReplySpec, RouteSpec, SourceSpec, StepSpec
-from esb.config.sections.callable_routes import has_answers_step, has_reply_step, route_paths
+from esb.config.route_graph import Edge, RouteGraph
+from esb.config.sections.callable_routes import has_answers_step, has_reply_step
 from esb.config.sections.part_keys import part_once
 from esb.config.sections.stateful import first_stored_step, is_stateful, joins_parts, runs_from_store
 from esb.config.sections.unavailable import steps_before_delivery
@@ -102,8 +103,8 @@ class ReplyRules:
     def _check_reply_origin(self, reply: ReplySpec, place: Place) -> None:
         """A reply must come from a target, or a reply step, that the message reaches, by way of other routes too."""
         is_from_route = requested_route(reply.target or "") is not None
-        found = route_paths(self._config, self._route.name, include_responses=is_from_route)
-        paths = [self._config.routes[path[-1]] for path in found]
+        edges: tuple[Edge, ...] = ("handover", "response") if is_from_route else ("handover",)
+        paths = RouteGraph(self._config.routes, edges).reached([self._route.name])
         reached = {to.target for route in paths for to in route.recipients if to.target is not None}
         name = requested_route(reply.target or "")
         if name is None and reply.target in self._config.targets and reply.target not in reached:

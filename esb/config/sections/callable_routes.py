@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from esb.config.model import Config, Place, RouteSpec, StepSpec
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.stateful import is_stateful
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics
@@ -39,6 +40,7 @@ def request_recipients(config: Config) -> Mapping[str, Any]:
 
 def check_calls(config: Config, diagnostics: Diagnostics) -> None:
     """Reports each request to a route that could not reply."""
+    handovers = RouteGraph(config.routes, ("handover",))
     for route in config.routes.values():
         for name, place in _route_calls(route):
             called = config.routes[name]
@@ -56,8 +58,7 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
                 )
                 hint = "call a route without gather and resequence, also in the routes that it sends to"
             elif called.call_reply.kind != "from" and not any(
-                has_reply_step(steps_before_delivery(config.routes[path[-1]], config.targets))
-                for path in route_paths(config, name)
+                has_reply_step(steps_before_delivery(entered, config.targets)) for entered in handovers.reached([name])
             ):
                 code, message = "E620", f'route "{name}" has no reply'
                 hint = f'write {{ reply = "{{body}}" }} in [route.{name}] do'
@@ -71,8 +72,8 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
 def _first_stateful_route(config: Config, name: str) -> str:
     """The name of the first route on the way of a called message that keeps state; "" when there is none, or the bus
     runs on one node."""
-    paths = () if config.bus.broker == "embedded" else route_paths(config, name)
-    return next((path[-1] for path in paths if is_stateful(config.routes[path[-1]])), "")
+    routes = () if config.bus.broker == "embedded" else RouteGraph(config.routes, ("handover",)).reached([name])
+    return next((route.name for route in routes if is_stateful(route)), "")
 
 
 def _route_calls(route: RouteSpec) -> Iterator[tuple[str, Place]]:
@@ -85,23 +86,7 @@ def _route_calls(route: RouteSpec) -> Iterator[tuple[str, Place]]:
                 yield name.removeprefix(ROUTE_PREFIX), place if single else (*place, index)
 
 
-def route_paths(
-    config: Config, name: str, *, include_calls: bool = False, include_responses: bool = False
-) -> Iterator[list[str]]:
-    """The shortest path from a route to each route that its messages may enter, the route itself first. With
-    `include_calls` also by requests, with `include_responses` also as the response of a target."""
-    paths, seen = [[name]], {name}
-    for path in paths:
-        yield path
-        route = config.routes[path[-1]]
-        following = [to.route or (to.response if include_responses else None) or "" for to in route.recipients]
-        following += route.called_routes if include_calls else ()
-        for after in following:
-            if after not in seen and after in config.routes:
-                seen.add(after)
-                paths.append([*path, after])
-
-
 def _call_cycle(config: Config, caller: str, name: str) -> list[str]:
     """The path from a route back to itself by the route that it calls; [] when there is none."""
-    return next(([caller, *path] for path in route_paths(config, name, include_calls=True) if path[-1] == caller), [])
+    paths = RouteGraph(config.routes, ("handover", "call")).paths([name])
+    return [caller, *paths[caller]] if caller in paths else []

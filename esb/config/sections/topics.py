@@ -85,28 +85,6 @@ def publications(config: Config) -> Iterator[tuple[RouteSpec, RecipientSpec, str
         yield from ((route, to, to.topic) for to in route.recipients if to.topic is not None)
 
 
-def next_routes(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The routes that its messages reach: the routes that they enter, and the subscribers of the topics that it
-    publishes to."""
-    yield from route.next_routes
-    topics = [to.topic for to in route.recipients if to.topic is not None]
-    for other, source in local_subscriptions(config) if topics else ():
-        if any(topic_matches(source.options.topic, topic) for topic in topics):
-            yield other.name
-
-
-def reached_routes(config: Config, names: Iterable[str]) -> set[str]:
-    """These routes, and all that their messages reach."""
-    found: set[str] = set()
-    pending = list(names)
-    while pending:
-        name = pending.pop()
-        if name not in found and name in config.routes:
-            found.add(name)
-            pending.extend(next_routes(config, config.routes[name]))
-    return found
-
-
 def check_topics(config: Config, diagnostics: Diagnostics) -> None:
     """Reports invalid topic names, subscriptions with the same name, and subscriptions to topics without a
     publisher."""

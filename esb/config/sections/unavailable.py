@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Each, MapSpec
 from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.plugin.remote_steps import requested_route
 
 
@@ -34,11 +35,12 @@ def find_stopped_routes(
 
 def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, str]) -> dict[str, str]:
     """The running routes whose messages may enter a stopped one, each with the reason."""
+    graph = RouteGraph(routes, DIRECT_EDGES)
     return {
         name: f"it sends to route {following}, which is stopped: {stopped[following]}"
-        for name, route in routes.items()
+        for name in routes
         if name not in stopped
-        for following in route.next_routes
+        for following in graph.following(name)
         if following in stopped
     }
 

@@ -7,7 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place
+from esb.config.model import Config, Place, RouteSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, steps_before_delivery
 from esb.expressions.encoding_functions import SIGNING_PREFIX
@@ -34,25 +35,25 @@ def affected_targets(before: Config, after: Config, *, files_changed: bool = Fal
     common = {name: spec for name, spec in before.targets.items() if name in after.targets}
     steps = {name: replace(spec, do=after.targets[name].do) for name, spec in common.items()}
     names = affected_routes(before, replace(after, targets={**after.targets, **steps}), files_changed=files_changed)
-    places = (place for name in names for place in _reachable_places(before, name, set()))
+    places = (place for name in names for place in _reachable_places(before, name))
     return frozenset(str(place[1]) for place in places if place[0] == "target") & common.keys()
 
 
 def routes_reaching(config: Config, target: str) -> set[str]:
     """The routes whose messages can reach a target, also through other routes."""
-    return {name for name in config.routes if ("target", target) in _reachable_places(config, name, set())}
+    return {name for name in config.routes if ("target", target) in _reachable_places(config, name)}
 
 
 def places_of_route(config: Config, name: str) -> set[Place]:
     """The places that a route uses, also through other routes."""
-    return set(_reachable_places(config, name, set()))
+    return set(_reachable_places(config, name))
 
 
 def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
     """For each target the routes whose messages can reach it, also through other routes."""
     found: dict[str, set[str]] = {}
     for name in config.routes:
-        for place in _reachable_places(config, name, set()):
+        for place in _reachable_places(config, name):
             if place[0] == "target":
                 found.setdefault(str(place[1]), set()).add(name)
     return {target: frozenset(names) for target, names in found.items()}
@@ -87,7 +88,7 @@ def list_connections(config: Config, routes: Iterable[str]) -> set[tuple[str, st
     """Kind and name of each route, target and topic that these routes reach, and of each `subscription` of theirs."""
     found: set[tuple[str, str]] = set()
     for name in routes:
-        places = _reachable_places(config, name, set())
+        places = _reachable_places(config, name)
         found |= {(str(place[0]), str(place[1])) for place in places if place[0] in ("route", "target", "topic")}
         subscriptions = [item for item in config.routes[name].sources if "subscription" in item.traits]
         found |= {("subscription", f"{item.options.bus} {item.main_value}") for item in subscriptions}
@@ -105,7 +106,7 @@ def _shared_settings(config: Config) -> Any:
 
 def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     """Everything in the configuration that planning a message of this route uses."""
-    places = set(_reachable_places(config, name, set()))
+    places = set(_reachable_places(config, name))
     inputs: dict[Place, Any] = {place: _spec_at(config, place) for place in places}
     routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
     steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
@@ -116,22 +117,21 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     return inputs
 
 
-def _reachable_places(config: Config, name: str, visited: set[str]) -> Iterator[Place]:
+def _reachable_places(config: Config, name: str) -> Iterator[Place]:
     """The places that are used by a route and by the routes that it passes messages to."""
-    visited.add(name)
     yield ("route", name)
-    route = config.routes.get(name)
-    if route is None:
-        return
+    for route in RouteGraph(config.routes, DIRECT_EDGES).reached([name]):
+        yield ("route", route.name)
+        yield from _used_places(config, route)
+
+
+def _used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
     tapped = [("target", name) for step in steps_before_delivery(route, config.targets) for name in step.target_names]
     for place in (*required_places(route, config.targets, config.maps), *tapped):
         yield place
         target = config.targets.get(str(place[1])) if place[0] == "target" else None
         yield from (("target", name) for name in (() if target is None else target.members))
     yield from (("topic", recipient.topic) for recipient in route.recipients if recipient.topic is not None)
-    for next_route in route.next_routes:
-        if next_route not in visited:
-            yield from _reachable_places(config, next_route, visited)
 
 
 def _spec_at(config: Config, place: Place) -> Any:

@@ -22,6 +22,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.part_keys import part_keys, part_once
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
@@ -273,7 +274,7 @@ class RouteCompiler:
         choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
         asks_body = reads_body or _mentions_body([*(case.when or "" for case in spec.cases), *choices])
         asked = (name for step in steps for name in step.request_targets)
-        targets = frozenset([*self._reachable_targets(spec, set()), *asked])
+        targets = frozenset([*self._reachable_targets(spec), *asked])
         return CompiledRoute(
             spec=spec,
             steps=steps,
@@ -315,14 +316,10 @@ class RouteCompiler:
             if name in self._config.targets
         }
 
-    def _reachable_targets(self, spec: RouteSpec, seen: set[str]) -> Iterator[str]:
+    def _reachable_targets(self, spec: RouteSpec) -> Iterator[str]:
         """Every target that a message of the route may reach, also through other routes."""
-        seen.add(spec.name)
-        yield from (to.target for to in spec.recipients if to.target is not None)
-        for name in spec.next_routes:
-            following = self._config.routes.get(name)
-            if following is not None and following.name not in seen:
-                yield from self._reachable_targets(following, seen)
+        for route in RouteGraph(self._config.routes, DIRECT_EDGES).reached([spec.name]):
+            yield from (to.target for to in route.recipients if to.target is not None)
 
     async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:
         cases = []

@@ -16,6 +16,7 @@ from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import encode_config, restore_config
 from esb.config.model import Config
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
@@ -59,8 +60,9 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
         await asyncio.sleep(0)
     if problems:
         raise ConfigError(problems)
-    for name, spec in config.routes.items():
-        following[name] |= {route: planners[route] for route in spec.next_routes if route in planners}
+    graph = RouteGraph(config.routes, DIRECT_EDGES)
+    for name in config.routes:
+        following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
     return planners
 
 

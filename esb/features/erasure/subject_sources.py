@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 
 from esb.config.model import Config, RouteSpec
+from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.part_keys import find_split, part_keys
-from esb.config.sections.topics import local_subscriptions, reached_routes, remote_subscriptions
+from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.features.erasure.store.family import Sources
@@ -15,7 +16,7 @@ from esb.message.config_format import ConfigFormat
 
 def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
     routes = config.routes
-    reached = {name: [routes[other] for other in reached_routes(config, [name])] for name in routes}
+    reached = {name: RouteGraph(routes, ALL_EDGES).reached([name]) for name in routes}
     keyed: defaultdict[str, set[str]] = defaultdict(set)
     splitting: defaultdict[str, set[str]] = defaultdict(set)
     for name, following in reached.items():

@@ -17,6 +17,7 @@ from esb.admin.messages.waiting_reasons import halt_json
 from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.case_file import NAME_SEPARATOR
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
@@ -35,10 +36,7 @@ from esb.features.tables.trial import open_version, running_replanner
 
 def _dependent_routes(table: Table) -> set[str]:
     """The routes whose deliveries may depend on the table."""
-    config, routes = table.config, set() if table.kind == "holidays" else set(table.routes)
-    while more := {name for route in routes for name in config.routes[route].next_routes} - routes:
-        routes |= more
-    return routes
+    return set(RouteGraph(table.config.routes, DIRECT_EDGES).paths(() if table.kind == "holidays" else table.routes))
 
 
 def targets_of(table: Table, before: bytes = b"") -> list[str]:

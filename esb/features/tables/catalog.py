@@ -12,6 +12,7 @@ from weakref import WeakKeyDictionary
 from esb.admin.control_bus import ControlBus
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config, Place, RouteSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import TableUse, find_table_uses
 from esb.config.sections.unavailable import required_places, steps_before_delivery
@@ -58,7 +59,4 @@ def _used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes])
 
 def with_feeding_routes(config: Config, routes: Collection[str]) -> set[str]:
     """These routes, and the routes whose messages may enter them."""
-    found, following = set(routes), {name: set(route.next_routes) for name, route in config.routes.items()}
-    while more := {name for name, after in following.items() if after & found} - found:
-        found |= more
-    return found
+    return RouteGraph(config.routes, DIRECT_EDGES).feeding(routes)

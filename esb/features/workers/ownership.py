@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Iterator, Mapping
 
 from esb.config.model import Config, RouteSpec, TargetSpec, TopicSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.part_keys import part_once
 from esb.config.sections.stateful import is_stateful
@@ -94,13 +95,12 @@ def group_routes(config: Config) -> Mapping[str, str]:
 def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
     """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys or state
     that they may enter. With a broker the state has an owner for each key instead."""
-    visited, pending, is_embedded = {route.name}, [route], config.bus.broker == "embedded"
+    graph, is_embedded = RouteGraph(config.routes, DIRECT_EDGES), config.bus.broker == "embedded"
     if is_embedded and (_needs_one_store(route) or _splits_files(route)):
         yield f"route {route.name}"
     yield from (f"route {name}" for name in _awaited_routes(config, route))
     yield from (f"line {source.main_value}" for source in route.sources if "line" in source.traits)
-    while pending:
-        here = pending.pop()
+    for here in graph.reached([route.name]):
         yield from (f"line {target.main_value}" for target in _reached(config, here) if "line" in target.traits)
         for to in here.recipients:
             if to.topic is not None and config.topics.get(to.topic, TopicSpec()).partition_by is not None:
@@ -108,13 +108,10 @@ def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
             target = config.targets.get(to.target or "")
             if target is not None and target.order_by is not None:
                 yield f"target {target.name}"
-        for following in (config.routes[name] for name in here.next_routes if name in config.routes):
+        for following in (config.routes[name] for name in graph.following(here.name)):
             if following.once is not None or (is_embedded and _needs_one_store(following)):
                 yield f"route {following.name}"
             yield from (f"route {name}" for name in _awaited_routes(config, following))
-            if following.name not in visited:
-                visited.add(following.name)
-                pending.append(following)
 
 
 def _reached(config: Config, route: RouteSpec) -> Iterator[TargetSpec]:

@@ -17,7 +17,7 @@ from esb.admin.dry_run.explain import Explanation, example_message, explain
 from esb.admin.dry_run.replan import open_replanner
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
-from esb.config.sections.topics import reached_routes
+from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.staged.store import aggregates
 from esb.errors import ConfigError, EsbError
@@ -141,7 +141,7 @@ async def _explain_test(config: Config, registry: Registry, spec: TestSpec) -> E
 def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
     """The configuration with only these routes and the routes and targets that they lead to, with every target open. A
     bus with less to open starts much sooner."""
-    names = reached_routes(config, routes)
+    names = set(RouteGraph(config.routes, ALL_EDGES).paths(routes))
     targets = {to.target for name in names for to in config.routes[name].recipients}
     steps = [step for name in names for step in steps_before_delivery(config.routes[name], config.targets)]
     targets |= {target for step in steps for target in (*step.target_names, *step.callees)}

@@ -1,0 +1,75 @@
+"""The ways from route to route. Every walk over the routes of a configuration uses this graph."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from esb.config.model import RouteSpec
+from esb.message.topic_names import topic_matches
+
+Edge = Literal["handover", "response", "call", "topic"]
+"""A message enters a route by `to`, as the response of a target, as the request of a step, or as an event."""
+DIRECT_EDGES: Final[tuple[Edge, ...]] = ("handover", "response", "call")
+"""The edges in which one route names the other."""
+ALL_EDGES: Final[tuple[Edge, ...]] = (*DIRECT_EDGES, "topic")
+
+
+class RouteGraph(Struct, frozen=True):
+    """The routes with these kinds of edge. A name that is no route is left out."""
+
+    routes: Mapping[str, RouteSpec]
+    edges: Collection[Edge]
+
+    def following(self, name: str) -> list[str]:
+        """The routes that a message of this route may enter next."""
+        return [other for other in dict.fromkeys(self._edges_of(self.routes[name])) if other in self.routes]
+
+    def preceding(self) -> dict[str, list[str]]:
+        """For each route, the routes whose messages may enter it next."""
+        found: dict[str, list[str]] = {name: [] for name in self.routes}
+        for name in self.routes:
+            for other in self.following(name):
+                found[other].append(name)
+        return found
+
+    def paths(self, starts: Iterable[str]) -> dict[str, list[str]]:
+        """The shortest path to each route that messages of these routes reach, the nearest route first."""
+        paths = {name: [name] for name in starts if name in self.routes}
+        pending = list(paths)
+        for name in pending:
+            for other in self.following(name):
+                if other not in paths:
+                    paths[other] = [*paths[name], other]
+                    pending.append(other)
+        return paths
+
+    def reached(self, starts: Iterable[str]) -> list[RouteSpec]:
+        """These routes, and all that their messages reach."""
+        return [self.routes[name] for name in self.paths(starts)]
+
+    def feeding(self, ends: Iterable[str]) -> set[str]:
+        """These routes, and all whose messages may reach them."""
+        found, preceding = set(ends) & self.routes.keys(), self.preceding()
+        while more := {other for name in found for other in preceding[name]} - found:
+            found |= more
+        return found
+
+    def _edges_of(self, route: RouteSpec) -> Iterator[str | None]:
+        for to in route.recipients:
+            if "handover" in self.edges:
+                yield to.route
+            if "response" in self.edges:
+                yield to.response
+            if "topic" in self.edges and to.topic is not None:
+                yield from self._subscribers(to.topic)
+        if "call" in self.edges:
+            yield from route.called_routes
+
+    def _subscribers(self, topic: str) -> Iterator[str]:
+        for name, route in self.routes.items():
+            subscriptions = (source.options for source in route.sources if "subscription" in source.traits)
+            if any(item.bus is None and topic_matches(item.topic, topic) for item in subscriptions):
+                yield name

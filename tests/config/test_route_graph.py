@@ -1,0 +1,56 @@
+"""A walk over the routes follows only the kinds of edge that its caller names."""
+
+import pytest
+from support.small_configs import registry
+
+from esb.config.loader import load
+from esb.config.route_graph import ALL_EDGES, RouteGraph
+
+CONFIG = """
+esb = 2
+[defaults]
+owner = "shop"
+[target.erp]
+http = "POST http://127.0.0.1:1/"
+[route.first]
+from = { memory = "in" }
+do = [{ enrich = "route:call", into = "answer", with = "{body}" }]
+to = ["route:handover", "topic:order.new", { target = "erp", response = "route:response" }]
+[route.handover]
+from = { route = true }
+to = ["erp"]
+[route.response]
+from = { route = true }
+to = ["erp"]
+[route.call]
+from = { route = true }
+do = [{ reply = "{body}" }]
+[route.topic]
+from = [{ topic = "order.*" }, { route = true }]
+[[route.topic.cases]]
+when = "size(header) > 9"
+to = ["route:last"]
+[route.last]
+from = { route = true }
+to = ["route:topic"]
+"""
+
+
+@pytest.fixture(scope="module")
+def routes(tmp_path_factory):
+    file = tmp_path_factory.mktemp("graph") / "routes.toml"
+    file.write_text(CONFIG)
+    return load(file, registry()).routes
+
+
+@pytest.mark.parametrize("edge", ALL_EDGES)
+def test_a_graph_has_only_its_kinds_of_edge(routes, edge):
+    graph = RouteGraph(routes, [edge])
+    assert [route.name for route in graph.reached(["first"])] == ["first", edge]
+    assert {"first", edge} == graph.feeding([edge])
+    assert graph.preceding()[edge] == ["first"]
+
+
+def test_a_walk_ends_in_a_circle_and_leaves_out_unknown_names(routes):
+    paths = RouteGraph(routes, ALL_EDGES).paths(["first", "unknown"])
+    assert (paths.keys(), paths["last"]) == (routes.keys(), ["first", "topic", "last"])
