@@ -36,6 +36,7 @@ from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
 from esb.engine import gc_tuning as garbage
 from esb.engine.bus import open_bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 
 HERE = Path(__file__).resolve().parent
@@ -198,7 +199,7 @@ async def bus(url: str, count: int, flight: int) -> float:
             ):
                 await asyncio.sleep(0.001)
             took = time.perf_counter() - began
-            if not (await running.store.check_accounting()).balanced:
+            if not (await running.store.query(check_accounting_now)).balanced:
                 raise SystemExit("the accounting does not balance")
             return took
 

@@ -33,6 +33,7 @@ import esb.features.cluster.nodes.receipts
 from esb import Delivery, Incoming
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 
 HERE = Path(__file__).resolve().parent
@@ -113,7 +114,7 @@ async def accept(folder: Path, url: str, count: int, rate: float) -> dict[str, A
             await asyncio.sleep(0.005)
         took = time.perf_counter() - began
         usage = os.times()
-        balanced = (await bus.store.check_accounting()).balanced
+        balanced = (await bus.store.query(check_accounting_now)).balanced
         return {
             "rate": count / took, "accepted": count / accepted, "balanced": balanced, "cpu": usage.user + usage.system
         }  # fmt: skip

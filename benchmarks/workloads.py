@@ -23,6 +23,7 @@ from group_commit import GroupCommit
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.gc_tuning import tune_gc
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
@@ -125,7 +126,7 @@ async def through_the_bus(count: int, sent: int = 1, indexed: int = 1) -> dict[s
             await send(count)
             await settled(bus)
             took, cpu = time.perf_counter() - began, time.process_time() - cpu_before
-            account = await bus.store.check_accounting()
+            account = await bus.store.query(check_accounting_now)
             sums = [item for item in account.sums if item.book == "messages"]
             pruned = count - (
                 await bus.store.query(lambda db: db.execute("SELECT count(*) FROM message").fetchone()[0])

@@ -23,6 +23,7 @@ from esb.clock import SystemClock
 from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores, read_worker_count
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
@@ -156,7 +157,7 @@ def _check_store(folder: Path, whose: str) -> list[dict[str, str]]:
     try:
         with open_reader(folder) as reader:
             result = reader.query(lambda db: db.execute("PRAGMA quick_check(1)").fetchone()[0])
-            account = reader.check_accounting()
+            account = reader.query(check_accounting_now)
     except EsbError as error:
         return [_finding(f"store{whose}", False, str(error))]
     text = "balanced" if account.balanced else "; ".join(account.differences)

@@ -26,6 +26,7 @@ from esb.engine.maintenance import MAINTENANCE_INTERVAL_S
 from esb.engine.reload import switch_config
 from esb.engine.staged.store.aggregates import read_open_groups
 from esb.engine.staged.store.step_requests import next_overdue
+from esb.engine.store.journeys import list_deliveries
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt, Reply, Target
@@ -304,7 +305,7 @@ class Harness:
     async def _has_pending_work(self) -> bool:
         """Whether a delivery, a request or an aggregation group has a due time. A delivery behind another one of the
         same order key has none."""
-        rows = await self.bus.store.with_reader(lambda reader: reader.deliveries(state="due"))
+        rows = await self.bus.store.query(list_deliveries, state="due")
         if any(row.due is not None for row in rows):
             return True
         if await self.bus.store.read(next_overdue, self.clock.now()) is not None:

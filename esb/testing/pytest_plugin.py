@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from msgspec import Struct
 
+from esb.engine.store.outbox.accounting import check_accounting_now
+
 if TYPE_CHECKING:
     from esb.clock import VirtualClock
     from esb.plugin.interfaces import Accepted
@@ -53,7 +55,7 @@ class TestBus:
     @property
     def balanced(self) -> bool:
         """Whether the accounting check finds an outcome or a wait for every message."""
-        return self._runner.run(self.harness.bus.store.check_accounting()).balanced
+        return self._runner.run(self.harness.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from support.paths import ROOT
 from support.waiting import block_until
 
 from esb import Rejected
+from esb.admin.store import message_queries
 from esb.cli.logging_setup import JsonFormatter
 from esb.testing.harness import open_harness
 
@@ -60,7 +61,7 @@ async def test_quarantined_rows_have_lines_without_their_values(caplog: pytest.L
     async with open_harness(re.sub(r"do = .*", f"do = {steps}", CONFIG)) as bus:
         await bus.send("orders", "n\n1\n" + "Huber\n" * 12)
         await bus.settled()
-        bad = {item.uid for item in await bus.bus.store.messages(state="quarantined")}
+        bad = {item.uid for item in await bus.bus.store.query(message_queries.messages, state="quarantined")}
     lines = [json.loads(JsonFormatter().format(item)) for item in caplog.records]
     *named, rest = [item for item in lines if item["event.code"] == "message.quarantined"]
     assert (len(bad), len({item["esb.message_id"] for item in named} & bad)) == (12, 10)

@@ -21,6 +21,8 @@ from esb.engine.ingress.source_runner import source_id_lifetimes
 from esb.engine.store import old_records, source_ids
 from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes
 from esb.engine.store.startup import count_crashes
@@ -134,7 +136,7 @@ async def send_round(bus: Harness, name: str) -> None:
     for _ in range(3):
         await bus.send("faults", name)
         await bus.settled()
-    released = (await store.with_reader(lambda reader: reader.deliveries(state="dead")))[0]
+    released = (await store.query(list_deliveries, state="dead"))[0]
     await store.write(
         lambda transaction: dead_letters.release_deliveries(transaction, [released.row], OperatorAction(what="release"))
     )
@@ -181,7 +183,7 @@ async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatc
                 await bus.settled()
                 await bus.bus.maintenance.run_once()
                 assert bus.bus.maintenance.errors == {}
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
     third_year, last = counts[3 * ROUNDS_A_YEAR], counts[-1]
     assert {name for name, rows in last.items() if not rows} == UNUSED_TABLES, "the traffic must fill each table"
     assert last.pop("retention") <= 2 * (2 * ROUNDS_A_YEAR + 1)

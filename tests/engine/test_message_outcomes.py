@@ -6,6 +6,9 @@ import json
 
 import pytest
 
+from esb.admin.store import message_queries
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Conflict, Invalid
 from esb.testing.harness import open_harness
 
@@ -67,7 +70,7 @@ async def test_no_true_case_parks_the_message_and_never_drops_it() -> None:
     async with open_harness(ORDERS) as bus:
         accepted = await bus.send("orders", '{"id": "2", "total": 5, "country": "US"}')
         await bus.settled()
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         assert state.state == "unmatched"
         assert bus.targets["erp"].received == []
@@ -76,7 +79,7 @@ async def test_no_true_case_parks_the_message_and_never_drops_it() -> None:
 async def test_a_drop_has_its_reason() -> None:
     async with open_harness(ORDERS) as bus:
         accepted = await bus.send("orders", '{"id": "2", "total": 5, "country": "XX"}')
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         assert (state.state, state.reason) == ("dropped", "closed country")
 
@@ -86,7 +89,7 @@ async def test_bad_data_is_refused_in_the_senders_language_and_nothing_is_stored
         with pytest.raises(Invalid) as refused:
             await bus.send("orders", '{"id": ')
         assert refused.value.status == 422
-        account = await bus.bus.store.check_accounting()
+        account = await bus.bus.store.query(check_accounting_now)
         assert account.balanced
         assert await bus.bus.store.read_backlog() == {} or bus.targets["erp"].received == []
 
@@ -102,7 +105,7 @@ async def test_any_other_error_in_a_case_quarantines_and_never_falls_through() -
     async with open_harness(ORDERS) as bus:
         accepted = await bus.send("orders", '{"id": "3", "total": "a lot", "country": "AT"}')
         await bus.settled()
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         assert state.state == "quarantined"
         assert bus.targets["erp"].received == []
@@ -113,10 +116,10 @@ async def test_a_permanent_failure_is_a_dead_letter_at_once() -> None:
         bus.targets["erp"].answer("422")
         accepted = await bus.send("orders", '{"id": "3", "total": 1, "country": "AT"}')
         await bus.settled()
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         assert state.state == "dead"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_three_refused_logins_pause_the_target_and_a_probe_resumes_it_r17() -> None:
@@ -239,7 +242,7 @@ async def test_a_row_is_a_message_and_a_bad_row_never_stops_the_good_ones_r5() -
         assert outcome.state == "split"
         assert outcome.parts == 4
         assert [line for line, _, _ in outcome.rejected] == [3, 4]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_claim_read_again_is_finished_and_not_accepted_again_r2() -> None:
@@ -271,7 +274,7 @@ to = ["erp"]
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"id":"9","seen":true}']
         assert len(bus.targets["bank"].taken) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_routes_that_hand_to_each_other_end_as_a_loop_and_not_for_ever() -> None:
@@ -289,9 +292,9 @@ to = ["route:a"]
     async with open_harness(config) as bus:
         await bus.send("a", "x")
         await bus.settled()
-        account = await bus.bus.store.check_accounting()
+        account = await bus.bus.store.query(check_accounting_now)
         assert account.balanced
-        dead = await bus.bus.store.messages(state="dead", limit=10)
+        dead = await bus.bus.store.query(message_queries.messages, state="dead", limit=10)
         assert len(dead) == 1
         assert "loop" in dead[0].reason
 
@@ -331,10 +334,10 @@ to = ["erp"]
         bus.targets["erp"].answer(*["down"] * 50)
         accepted = await bus.send("orders", "x")
         await bus.advance(600)
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         assert state.state == "expired"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_headers_that_steer_the_bus_are_stripped_on_acceptance() -> None:
@@ -367,5 +370,5 @@ to = ["erp"]
         hasty = await bus.send("hasty", "x")
         calm = await bus.send("calm", "y")
         await bus.advance(8)
-        states = [await bus.bus.store.message_state(accepted.id) for accepted in (hasty, calm)]
+        states = [await bus.bus.store.read(message_state, accepted.id) for accepted in (hasty, calm)]
         assert [state.state for state in states if state is not None] == ["dead", "open"]

@@ -10,6 +10,9 @@ from collections.abc import AsyncIterator
 import pytest
 
 from esb.engine.routing.plan_registry import MAX_OLDER_CONFIGS
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Incoming
@@ -30,7 +33,7 @@ def config_text(*parts: str) -> str:
 
 
 async def balanced(bus: Harness) -> bool:
-    return (await bus.bus.store.check_accounting()).balanced
+    return (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 class Slow:
@@ -54,7 +57,7 @@ async def test_the_next_message_is_planned_by_the_new_configuration_and_stored_w
         second = await bus.send("r", "{}")
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"by":"ONE"}', b'{"by":"TWO"}']
-        hashes = [(await bus.bus.store.journey(sent.id)).config_hash for sent in (first, second)]  # type: ignore[union-attr]
+        hashes = [(await bus.bus.store.query(read_journey, sent.id)).config_hash for sent in (first, second)]  # type: ignore[union-attr]
         assert hashes == [old, bus.bus.config.hash]
         assert bus.bus.outbound.lanes["erp"] is lane, "a lane is not begun anew for a step of a route"
 
@@ -122,7 +125,7 @@ async def slowly(let: asyncio.Event, body: bytes) -> AsyncIterator[bytes]:
 
 
 async def fates(bus: Harness, uid: str) -> list[tuple[str, str, str]]:
-    journey = await bus.bus.store.journey(uid)
+    journey = await bus.bus.store.query(read_journey, uid)
     assert journey is not None
     return [(item.target, item.state, item.reason.partition(":")[0]) for item in journey.deliveries]
 
@@ -156,7 +159,7 @@ async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_w
         await changing
         await bus.advance(60)
         assert len(bus.targets["erp"].taken) == 1000
-        assert (await bus.bus.store.message_state(sent.id)).state == "split"  # type: ignore[union-attr]
+        assert (await bus.bus.store.read(message_state, sent.id)).state == "split"  # type: ignore[union-attr]
         with pytest.raises(KeyError):
             await bus.send("s", "a\n1\n")
 

@@ -18,6 +18,8 @@ from support.waiting import until
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.reload import switch_config
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 
@@ -199,10 +201,10 @@ async def reloads(folder: Path, count: int, lines: int = 8) -> None:
         assert set(came) == set(sent)
         assert len(taken(*"xyz")) == len(sent), "none came twice"
         for uid in sent:
-            journey = await running_bus.bus.store.journey(uid)
+            journey = await running_bus.bus.store.query(read_journey, uid)
             assert journey is not None
             assert came[uid] == str(tables[journey.config_hash]), "it was planned by the configuration that it names"
-        assert (await running_bus.bus.store.check_accounting()).balanced
+        assert (await running_bus.bus.store.query(check_accounting_now)).balanced
         assert len(set(came.values())) > count // 3
 
 

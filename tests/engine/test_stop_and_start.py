@@ -16,6 +16,7 @@ from support.waiting import hang, pace, record_calls, until
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.delivery.flow_control import TokenBucket
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.startup import count_crashes
 from esb.errors import Busy
 from esb.plugin.option_types import Duration
@@ -50,7 +51,7 @@ async def rows(bus: Harness, columns: str) -> list[Any]:
 
 
 async def state(bus: Harness, uid: str) -> str:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found.state
 
@@ -126,7 +127,7 @@ async def test_a_clock_jump_is_held_over_restarts_and_nothing_expires_until_an_o
         await bus.bus.pauses.resume("clock", "")
         await bus.bus.pauses.resume("target", "erp")
         await bus.advance(10)
-        assert await bus.bus.store.message_state(waits.id) is None or await state(bus, waits.id) == "expired"
+        assert await bus.bus.store.read(message_state, waits.id) is None or await state(bus, waits.id) == "expired"
     async with start(tmp_path, KEPT, clock) as bus:
         assert not bus.bus.outbound.lanes["erp"].settings.expiry_suspended, "an agreement holds"
 

@@ -17,6 +17,7 @@ from esb import Component, hook
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.bus import open_bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
@@ -94,7 +95,7 @@ async def test_a_source_that_its_library_cancels_is_opened_again_after_a_wait(tm
     clock = VirtualClock()
     async with open_bus(file, registry, clock=clock, durable=False) as bus:
         await until(lambda: bus.services.healths["route.r"].state == "down")
-        await bus.store.check_accounting()  # many turns of the loop, in which the clock stands still
+        await bus.store.query(check_accounting_now)  # many turns of the loop, in which the clock stands still
         assert Cancels.runs == 1
         assert bus.services.healths["route.r"].state == "down"
         assert "cancelled" in bus.services.healths["route.r"].reason

@@ -9,6 +9,8 @@ import pytest
 from msgspec import Struct
 
 from esb import Component, hook
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
 CONFIG = """
@@ -89,7 +91,7 @@ async def test_a_step_that_raises_anything_quarantines_one_message_and_the_bus_l
         bad = await bus.send("r", '{"id": 1, "explode": true}')
         await bus.send("r", '{"id": 2}')
         await bus.settled()
-        state = await bus.bus.store.message_state(bad.id)
+        state = await bus.bus.store.read(message_state, bad.id)
         assert state is not None
         assert state.state == "quarantined"
         assert "explode" in state.reason
@@ -115,7 +117,7 @@ async def test_a_target_that_raises_nonsense_is_tried_three_times_then_parked() 
         await bus.send("r", '{"id": 1}')
         await bus.advance(60)
         assert len(bus.targets["erp"].received) == 3
-        rows = await bus.bus.store.check_accounting()
+        rows = await bus.bus.store.query(check_accounting_now)
         assert rows.balanced
         parked = next(item for item in rows.sums if item.book == "deliveries").entries
         assert parked["parked"] == 1

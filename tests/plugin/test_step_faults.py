@@ -9,6 +9,8 @@ import pytest
 from msgspec import Struct
 
 from esb import Component, hook
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
 CONFIG = """
@@ -94,19 +96,19 @@ async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_mes
         bad = await bus.send("odd", f'{{"give": "{given}"}}')
         await bus.send("odd", '{"n": 1}')
         await bus.settled()
-        fate = await bus.bus.store.message_state(bad.id)
+        fate = await bus.bus.store.read(message_state, bad.id)
         assert fate is not None
         assert fate.state == "quarantined"
         assert "not a sequence of Messages" in fate.reason
         assert bus.targets["one"].bodies == [b'{"n": 1}']
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_step_that_changes_its_input_is_at_fault_and_changes_no_other_branch() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", '{"give": "mutated", "items": []}')
         await bus.settled()
-        fate = await bus.bus.store.message_state(bad.id)
+        fate = await bus.bus.store.read(message_state, bad.id)
         assert fate is not None
         assert fate.state == "quarantined"
         assert "changed the body in place" in fate.reason
@@ -132,7 +134,7 @@ async def test_each_kind_of_answer_has_its_own_end_and_the_order_of_a_key_stays(
         assert one.received[4].answer == "Rejected"
         assert len(one.received) == 5, "the key stands still behind its dead one"
         assert len(one.taken) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_large_backlog_does_not_starve_live_messages_of_another_target() -> None:
@@ -153,4 +155,4 @@ async def test_a_large_backlog_does_not_starve_live_messages_of_another_target()
         await bus.advance(120)
         assert len(one.taken) == heap + 20
         assert len({item.id for item in one.taken}) == heap + 20, "each once"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced

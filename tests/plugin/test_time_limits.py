@@ -17,6 +17,7 @@ from esb import Component, Incoming, hook
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.engine.bus import open_bus
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import allow_waiting
 from esb.testing.harness import Harness, open_harness
@@ -156,7 +157,7 @@ class Plugin:
 
 
 async def state_of(bus: Harness, uid: str) -> Any:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found
 
@@ -239,7 +240,7 @@ async def test_a_blocking_source_runs_in_a_thread_and_ends_with_the_bus_r18(tmp_
     async with open_bus(load(file, registry), registry, clock=SystemClock(), durable=False) as bus:
         await until(lambda: BlockingSource.accepted)
         (uid,) = BlockingSource.accepted
-        assert await bus.store.message_state(uid) is not None
+        assert await bus.store.read(message_state, uid) is not None
         assert bus.services.healths["route.r"].state == "up"
         assert BlockingSource.thread != threading.main_thread().name
     await until(lambda: not alive(BlockingSource.thread))

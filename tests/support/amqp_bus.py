@@ -16,6 +16,8 @@ from support.servers.rabbit import Rabbit
 
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 
@@ -69,13 +71,13 @@ async def waiting(broker: Rabbit, queue: str) -> int:
 
 
 async def state(bus: Bus, uid: str) -> str:
-    found = await bus.store.message_state(uid)
+    found = await bus.store.read(message_state, uid)
     return "" if found is None else found.state
 
 
 async def codes(bus: Bus, uid: str) -> list[str]:
     """The error codes of the attempts so far."""
-    journey = await bus.store.journey(uid)
+    journey = await bus.store.query(read_journey, uid)
     return [] if journey is None else [row.code for row in journey.deliveries[0].attempt_rows]
 
 

@@ -22,6 +22,8 @@ from esb.cli import esb
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.reload import switch_config
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.plugin.interfaces import Accepted, Incoming
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
@@ -59,7 +61,7 @@ class Node:
         await until(lambda: self.bus.services.healths["broker"].state == "up")
 
     async def state(self, uid: str) -> str:
-        found = await self.bus.store.message_state(uid)
+        found = await self.bus.store.read(message_state, uid)
         return "" if found is None else found.state
 
     async def forwarded(self) -> int:
@@ -79,7 +81,7 @@ class Node:
         return await self.bus.store.query(count)
 
     async def balanced(self) -> bool:
-        return (await self.bus.store.check_accounting()).balanced
+        return (await self.bus.store.query(check_accounting_now)).balanced
 
     async def ask(self, path: str, **body: Any) -> Any:
         """The response of its admin API to a GET, or to a POST where there is a body. Raises for a refusal."""

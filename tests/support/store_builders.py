@@ -11,7 +11,8 @@ from typing import Any
 
 from esb.clock import VirtualClock
 from esb.engine.store.opening import open_store
-from esb.engine.store.outbox.accounting import totals_balance
+from esb.engine.store.outbox.accounting import check_accounting_now, totals_balance
+from esb.engine.store.outbox.engine_queries import message_state, waiting_by_target
 from esb.engine.store.records import (
     Acceptance,
     AttemptRecord,
@@ -92,7 +93,7 @@ async def settle_all(store: Store, rows: Sequence[StoredDelivery], state: str = 
 
 
 async def state_of(store: Store, uid: str) -> str | None:
-    found = await store.message_state(uid)
+    found = await store.read(message_state, uid)
     return None if found is None else found.state
 
 
@@ -107,16 +108,10 @@ def rows_of(folder: Path, query: str, *given: Any) -> list[tuple[Any, ...]]:
 
 async def check_books(store: Store) -> None:
     """The books balance, and so does the backlog that is kept beside them."""
-    account = await store.check_accounting()
+    account = await store.query(check_accounting_now)
     assert account.balanced, account.differences or account.sums
-    counted = await store.with_reader(
-        lambda reader: {
-            target: (n, size) for target, n, size in reader.query(lambda db: db.execute(_WAITING).fetchall())
-        }
-    )
-    waiting = {
-        name: item for name, item in (await store.with_reader(lambda reader: reader.waiting())).items() if item[0]
-    }
+    counted = await store.query(lambda db: {target: (n, size) for target, n, size in db.execute(_WAITING)})
+    waiting = {name: item for name, item in (await store.query(waiting_by_target)).items() if item[0]}
     assert waiting == counted
     assert await store.query(totals_balance)
     for kept, recount in _KEPT_COUNTS.items():

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from esb.cli.check import check_config
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Problem
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness
@@ -50,7 +51,7 @@ async def outcome(bus: Harness, body: str | bytes, **headers: str) -> bytes | st
     """The delivered body, or the reason why the message was quarantined."""
     accepted = await bus.send("r", body, headers=headers)
     await bus.settled()
-    state = await bus.bus.store.message_state(accepted.id)
+    state = await bus.bus.store.read(message_state, accepted.id)
     assert state is not None
     return state.reason if state.state == "quarantined" else bus.targets["out"].bodies[-1]
 

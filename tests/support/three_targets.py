@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import Harness
 
 HEAD = """
@@ -22,6 +23,6 @@ def with_three_targets(route: str) -> str:
 
 
 async def state_of(bus: Harness, uid: str) -> tuple[str, str]:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found.state, found.reason

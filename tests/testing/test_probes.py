@@ -23,6 +23,7 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.model import Retention
+from esb.engine.store.journeys import list_deliveries
 from esb.plugin.option_types import Duration
 from esb.testing.harness import Harness, open_harness
 
@@ -116,7 +117,7 @@ async def test_a_failed_probe_is_reported_once_and_leaves_no_held_item(caplog: p
             "probe alive of route orders fails", "probe alive of route orders passes again"
         ]  # fmt: skip
         assert "delivered: expected archive 1, erp 3, it was archive 1, erp 2" in output[0]
-        assert {row.state for row in await harness.bus.store.with_reader(lambda reader: reader.deliveries())} <= {
+        assert {row.state for row in await harness.bus.store.query(list_deliveries)} <= {
             "delivered", "dropped", "expired"
         }  # fmt: skip
 

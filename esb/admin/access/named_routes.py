@@ -16,6 +16,7 @@ from esb.config.locations import decode_companion_files, plugins_folder, read_co
 from esb.config.model import Config
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
 from esb.engine.bus import Bus
+from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
 from esb.features.policy.verdict import check_rules
 from esb.features.replay import replay_runs
@@ -192,6 +193,6 @@ async def _load_change(bus: Bus, request: Fields) -> Config:
 
 async def _differs_in_files(bus: Bus, config: Config) -> bool:
     """Any route may use a contract, a stylesheet or a table."""
-    definition = await bus.store.definition(bus.config.hash)
+    definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     on_disk = await asyncio.to_thread(read_companion_files, config)
     return definition is None or decode_companion_files(definition) != on_disk

@@ -37,6 +37,7 @@ from esb.engine.gc_tuning import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
 from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change, Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
@@ -193,7 +194,7 @@ async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
     if config.hash == bus.config.hash:
         return True
     plan = Plan(bus.config.hash, config.hash)  # before anything waits: another change may come between
-    definition = await bus.store.definition(bus.config.hash)
+    definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     before = {} if definition is None else decode_companion_files(definition)
     now = await asyncio.to_thread(read_companion_files, config)
     others = {name for name in (*before, *now) if before.get(name) != now.get(name)} - set(files)
@@ -213,7 +214,7 @@ async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
     """The hash and the stored form of the configuration that a rollback to `name` goes to. Raises UnknownConfig."""
     made = await bus.store.query(read_history, 10_000)
     wanted = config_history.find_config(made, name) if name else _previous_config(made, bus.config.hash)
-    definition = None if wanted is None else await bus.store.definition(wanted)
+    definition = None if wanted is None else await bus.store.read(engine_queries.definition, wanted)
     if wanted is None or definition is None:
         which = f"no configuration {name} has run here" if name else "no previous configuration is known"
         raise UnknownConfig(f"{which}; esb rollback HASH applies any configuration from esb history")

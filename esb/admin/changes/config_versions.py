@@ -186,7 +186,7 @@ def withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
 async def list_outdated_plans(bus: Bus, before: Config) -> list[TargetWaiting]:
     """The targets with deliveries that an earlier configuration planned and the current one would plan differently,
     with their number."""
-    definitions = [await bus.store.definition(name) for name in (before.hash, bus.config.hash)]
+    definitions = [await bus.store.read(engine_queries.definition, name) for name in (before.hash, bus.config.hash)]
     files = [None if item is None else decode_companion_files(item) for item in definitions]
     others = affected_targets(before, bus.config, files_changed=files[0] != files[1])
     waiting = await bus.store.query(engine_queries.waiting_by_target)

@@ -17,6 +17,7 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.engine.bus import Bus
+from esb.engine.store.outbox import engine_queries
 from esb.plugin.registry import Registry
 
 TESTED_MESSAGES: Final = 500
@@ -25,7 +26,7 @@ _DATED_LINE: Final = re.compile(rb"^[^#\n\d]*\d", re.MULTILINE)
 
 async def list_risks(bus: Bus, config: Config, registry: Registry) -> list[str]:
     """The tables that lose more than half of their rows, or else the recent messages that would fail."""
-    running, definition = bus.config, await bus.store.definition(bus.config.hash)
+    running, definition = bus.config, await bus.store.read(engine_queries.definition, bus.config.hash)
     old = {} if definition is None else decode_companion_files(definition)
     new = await asyncio.to_thread(read_companion_files, config)
     before, after = _count_rows(running, old), _count_rows(config, new)

@@ -25,6 +25,7 @@ from esb.config.model import Config
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX, compute_hashes
 from esb.config.stored_tables import read_stored_tables
 from esb.engine.bus import Bus
+from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, counted
 from esb.plugin.registry import is_unchanged
 
@@ -40,7 +41,7 @@ async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
     config = bus.config
     if not await asyncio.to_thread(differs_from_disk, config, bus.registry):
         return ""
-    definition = await bus.store.definition(config.hash)
+    definition = await bus.store.read(engine_queries.definition, config.hash)
     return "" if definition is None else await asyncio.to_thread(_describe_disk, bus, config, definition, delay_s)
 
 
@@ -100,7 +101,10 @@ def _list_changed(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
 async def log_start_changes(bus: Bus, last: str) -> str:
     """Logs how the files differ from those of the configuration with the hash `last`, and returns that text. It has
     line numbers but no content, which may be hidden."""
-    old, new = await bus.store.definition(last), await bus.store.definition(bus.config.hash)
+    old, new = (
+        await bus.store.read(engine_queries.definition, last),
+        await bus.store.read(engine_queries.definition, bus.config.hash),
+    )
     if old is None or new is None:
         return ""
     before, after = _decode_files(old), _decode_files(new)

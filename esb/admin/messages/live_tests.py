@@ -15,7 +15,7 @@ from esb.config.model import ScenarioSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.probe_mark import NOT_SENT, ProbeMark
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.journeys import DeliveryRow, Journey, list_deliveries
+from esb.engine.store.journeys import DeliveryRow, Journey, list_deliveries, read_journey
 from esb.engine.store.outbox.accounting import PROBE_CALLER
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
@@ -131,7 +131,7 @@ async def _build_outcome(
         deliveries.append(replace(row, target=name, state="delivered" if held_back else row.state))
         body = await bus.store.read_body(sent.body_id) if sent.content is None else sent.content
         received.setdefault(name, []).extend(_list_attempts(deliveries[-1], sent, body))
-    journey = await bus.store.journey(uid)
+    journey = await bus.store.query(read_journey, uid)
     assert journey is not None
     return MessageOutcome(
         status=status, reply_body=b"", received=received, deliveries=deliveries, journey=_mark_sent(journey),

@@ -12,7 +12,8 @@ from itertools import groupby
 from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event
-from esb.engine.store.outbox import delivery_batches
+from esb.engine.store.outbox import delivery_batches, engine_queries
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
 from esb.engine.store.store import Store
@@ -321,7 +322,7 @@ class PrefetchWindow:
         await self._read_page(now, room)
         if self._more_in_store:
             return None if self._sizes else 0.0
-        following = await self._store.next_due(self.target, now)
+        following = await self._store.read(engine_queries.next_due, self.target, now)
         return None if following is None else max(following - self._clock.now(), 0.001)
 
     async def _read_page(self, now: float, room: int) -> None:
@@ -333,7 +334,7 @@ class PrefetchWindow:
         self._more_in_store, self._paging, more = False, True, False
         try:
             size = MAX_BYTES - self._total_bytes
-            rows, more = await self._store.read_due(self.target, now, room, self._sizes, size)
+            rows, more = await self._store.read(read_due, self.target, now, room, self._sizes, size)
         finally:
             self._paging, self._held_back = False, None
             # A row may have been added by `enqueue`, and even have been settled, while this read ran.

@@ -88,7 +88,7 @@ class Preparer:
         if type(received) is bytes and len(received) <= MAX_INLINE_BYTES:
             body = NewBody(data=received, size=len(received), media=_media_type(incoming))
         else:
-            body = replace(await self._store.write_body(received), media=_media_type(incoming))
+            body = replace(await self._store.bodies.write(received), media=_media_type(incoming))
         try:
             if body.data is None:
                 planning = self._plan_from_file(planner, incoming, body, now)
@@ -151,7 +151,7 @@ class Preparer:
 
     async def prepare_quarantined(self, incoming: Incoming, error: EsbError, now: float) -> Acceptance:
         """An invalid message that has no caller to reject it to: it needs attention."""
-        body = replace(await self._store.write_body(incoming.body), media=_media_type(incoming))
+        body = replace(await self._store.bodies.write(incoming.body), media=_media_type(incoming))
         message = self._build_message(incoming, await self._store.read_new_body(body), now)
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
         return Acceptance(message=new, source_id=incoming.source_id, source=self._name, position=incoming.position)

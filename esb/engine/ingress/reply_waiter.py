@@ -21,6 +21,7 @@ from esb.engine.routing.reply_correlation import (
     limit_made_messages,
 )
 from esb.engine.staged.store.replies import no_reply_reason
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.store import Store
 from esb.plugin.interfaces import Reply
@@ -77,7 +78,7 @@ class ReplyWaiter:
     async def _wait_for_new_uid(self, uid: str) -> Reply:
         """Waits for a message that got another uid in the commit: its key was used again after its lifetime."""
         with self._pending_replies.expect(uid) as future:
-            state = await self._store.message_state(uid)
+            state = await self._store.read(message_state, uid)
             if state is not None and state.state != "open":
                 return final_reply(uid, state.state, state.reason)
             return await self._pending_replies.wait(future, uid, self._reply.timeout)

@@ -40,6 +40,7 @@ from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostPart
 from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import MessageState, NewDelivery, OpenMessage, Progress
 from esb.engine.store.stages import stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady
@@ -350,7 +351,7 @@ class Aggregator:
     async def _keep_or_drop(self, batch: AggregationBatch, group: AggregationGroup) -> bool:
         """Keeps the parts of a split message that ended early while the message is quarantined, and deletes them after
         it was discarded. Returns False for a group that can be ended."""
-        whole = await self._store.message_state(split_uid(group.name))
+        whole = await self._store.read(message_state, split_uid(group.name))
         if whole is not None and whole.state in ("quarantined", "open"):
             batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)
             return True

@@ -41,7 +41,7 @@ async def make_group_message(
         except MemoryError:
             error = _memory_error(size, "the memory was full")
     if error is not None:
-        batch.set_aside(finished, await store.write_body(_as_array(context, finished)), error)
+        batch.set_aside(finished, await store.bodies.write(_as_array(context, finished)), error)
 
 
 def _memory_error(size: int, event: str) -> MessageError:

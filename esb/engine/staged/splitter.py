@@ -25,6 +25,7 @@ from esb.engine.staged.resume import replan, stored_message, to_progress
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name
 from esb.engine.store.stages import Stage, stages_of
@@ -205,7 +206,7 @@ class Splitter:
         while True:
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._planning_waiters.setdefault(uid, []).append(future)
-            state = await store.message_state(uid)
+            state = await store.read(message_state, uid)
             if state is None or not state.stage:
                 break
             await future

@@ -14,6 +14,7 @@ from esb.config.model import Canary, Config, Place
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target
 from esb.engine.bus import Bus
 from esb.engine.store.config_changes import read_history
+from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, Problem
 from esb.plugin.registry import Registry
 
@@ -45,7 +46,7 @@ def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config
 async def _load_version(bus: Bus, config: Config, name: str, registry: Registry) -> Config:
     """The newest version in the history whose hash begins with `name`."""
     wanted = config_history.find_config(await bus.store.query(read_history, 10_000), name) or name
-    found = await bus.store.definition(wanted)
+    found = await bus.store.read(engine_queries.definition, wanted)
     if found is None:
         problem = Problem("E330", f"no configuration {name[:12]} has run here", "esb history lists the earlier ones")
         key = "table" if config.bus.canary and config.bus.canary.table else "config"

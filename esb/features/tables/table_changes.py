@@ -41,6 +41,7 @@ from esb.engine.gc_tuning import building_config
 from esb.engine.reload import switch_config
 from esb.engine.store.config_changes import TABLE_CHANGE
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
@@ -62,7 +63,7 @@ class TableConflict(EsbError):
 
 
 async def read_definition(bus: Bus, config: Config) -> bytes:
-    definition = await bus.store.definition(config.hash)
+    definition = await bus.store.read(engine_queries.definition, config.hash)
     if definition is None:
         raise StoreError("the store lacks the running configuration; restart the bus")
     return definition

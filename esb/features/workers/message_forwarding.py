@@ -177,7 +177,7 @@ class MessageForwarding:
         elif isinstance(message.body, bytes) and len(message.body) <= MAX_INLINE_BYTES:
             body = message.body
         else:
-            stored = await self._store.write_body(message.body)
+            stored = await self._store.bodies.write(message.body)
             body = stored.data or b""
             if stored.file is not None:
                 files.append(stored.file)

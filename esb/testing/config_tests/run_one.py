@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.engine.format_notes import format_reason
-from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow
+from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
 from esb.errors import Conflict, Invalid
 from esb.features.counters import numbers
 from esb.plugin.interfaces import Accepted, Reply
@@ -126,7 +126,7 @@ async def _collect_outcome(
         except Conflict as refusal:
             status, reply_body = 409, str(refusal).encode()
         else:
-            journey = await store.journey(accepted.id)
+            journey = await store.query(read_journey, accepted.id)
             assert journey is not None
             status, reply_body = sender_reply(harness.bus.config.routes[journey.message.route], accepted)
     else:
@@ -135,7 +135,7 @@ async def _collect_outcome(
         status=status,
         reply_body=reply_body,
         received={name: double.received for name, double in harness.targets.items()},
-        deliveries=await store.with_reader(lambda reader: reader.deliveries(after=last_row, with_attempts=True)),
+        deliveries=await store.query(list_deliveries, after=last_row, with_attempts=True),
         journey=journey,
         is_finished=is_finished,
         seconds=seconds,

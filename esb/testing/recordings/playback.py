@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from esb.config.model import Config
+from esb.engine.store.journeys import read_journey
 from esb.errors import MessageError, Rejected
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt, Reply
@@ -76,7 +77,7 @@ async def _send(harness: Harness, route: str, message: Recorded) -> str:
         accepted = await sender
     except MessageError as error:
         return f"refused {error.code} {error}"
-    journey = await harness.bus.store.journey(accepted.id)
+    journey = await harness.bus.store.query(read_journey, accepted.id)
     assert journey is not None
     parts = [f"{count} {state}" for state, count in journey.parts.items()]
     words = ["duplicate" if accepted.duplicate else journey.message.state, ", ".join(parts), journey.message.reason]

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb import Component, Decoded, EncodeError, Envelope, Unavailable, hook
 from esb.config.loader import load_with_problems
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 
@@ -86,7 +87,7 @@ async def test_a_body_that_fits_into_no_envelope_holds_up_no_other() -> None:
             await bus.send("r", text)
         await bus.advance(10)
         assert [call.body.partition(b"|")[2] for call in bus.targets["erp"].received] == [b"b|c|END 2"]
-        books = await bus.bus.store.check_accounting()
+        books = await bus.bus.store.query(check_accounting_now)
         assert next(item for item in books.sums if item.book == "deliveries").entries["dead"] == 1
 
 

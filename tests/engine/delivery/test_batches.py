@@ -17,6 +17,8 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load, load_with_problems
 from esb.engine.delivery.flow_control import TokenBucket
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -53,7 +55,7 @@ def calls(bus: Harness, *, taken: bool = False) -> list[list[int]]:
 
 async def ends(bus: Harness) -> dict[str, int]:
     """How many deliveries there are in each state; the accounting balances."""
-    books = await bus.bus.store.check_accounting()
+    books = await bus.bus.store.query(check_accounting_now)
     assert books.balanced
     sums = next(item for item in books.sums if item.book == "deliveries")
     return {name: count for name, count in sums.entries.items() if count and name not in ("planned", "adopted")}
@@ -111,7 +113,7 @@ async def test_the_answer_gives_each_delivery_of_a_batch_its_own_outcome() -> No
         await bus.settled()
         assert len(calls(bus)) == 1
         assert await ends(bus) == {"delivered": 2, "dead": 2}
-        dead = await bus.bus.store.with_reader(lambda reader: reader.deliveries(state="dead"))
+        dead = await bus.bus.store.query(list_deliveries, state="dead")
         reasons = sorted(row.reason for row in dead)
         assert "`each` cannot be decided" in reasons[0]
         assert "`each` is false" in reasons[1]
@@ -156,7 +158,7 @@ async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not
         await send(bus, *range(4))
         await bus.settled()
         assert await ends(bus) == {"parked": 4}
-        parked = await bus.bus.store.with_reader(lambda reader: reader.deliveries(state="parked"))
+        parked = await bus.bus.store.query(list_deliveries, state="parked")
         for some in ([parked[0].id], [row.id for row in parked[1:]]):
             await held_items.release(
                 bus.bus.store, "parked", Selection(ids=tuple(some)), OperatorAction(what="release")

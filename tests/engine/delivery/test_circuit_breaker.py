@@ -12,6 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -78,7 +79,7 @@ async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes
         await bus.advance(31)
         assert await halt(bus) is None
         assert sorted(bus.targets["erp"].bodies) == [b"1", b"2", b"3"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> None:
@@ -91,7 +92,7 @@ async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> 
         await bus.advance(30)
         assert await halt(bus) is None, "it answered: what it refuses is the message"
         assert len(bus.targets["erp"].bodies) == 2
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_used_as_a_probe_loses_no_attempt_and_has_no_retry_time() -> None:

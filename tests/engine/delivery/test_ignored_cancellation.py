@@ -11,6 +11,8 @@ from msgspec import Struct
 from support.waiting import hang, until
 
 from esb import Closing, Component, Incoming, hook
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1
@@ -108,7 +110,7 @@ def problems(harness):
 
 
 def parked(harness):
-    return harness.bus.store.with_reader(lambda reader: reader.deliveries(state="parked"))
+    return harness.bus.store.query(list_deliveries, state="parked")
 
 
 async def test_a_delivery_that_ignores_its_timeout_is_given_up_and_named_and_the_lane_goes_on():
@@ -159,12 +161,15 @@ async def test_a_target_whose_own_task_fails_is_opened_again():
 async def test_the_bus_is_idle_after_a_target_has_failed_while_its_deliveries_were_read(monkeypatch):
     device = Device()
 
-    async def fail_meanwhile(*arguments):
+    async def fail_meanwhile(query, *arguments):
+        if query is not read_due:
+            return await read(query, *arguments)
         device.failure.set()
-        await asyncio.Event().wait()
+        return await asyncio.Event().wait()
 
     async with bus_with(device) as harness:
-        monkeypatch.setattr(harness.bus.store, "read_due", fail_meanwhile)
+        read = harness.bus.store.read
+        monkeypatch.setattr(harness.bus.store, "read", fail_meanwhile)
         harness.bus.outbound.wake()
         await until(lambda: "target.lab" in problems(harness))
         assert not harness.bus.outbound.lanes["lab"].queue.reading

@@ -12,6 +12,7 @@ from support.message_outcomes import fate
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import Invalid
 from esb.plugin.interfaces import Incoming, Reply
 from esb.testing.harness import Harness, open_harness
@@ -61,7 +62,7 @@ async def test_a_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_
         await mended(bus, uid, id=1, sum=2)
         assert got(bus) == {"erp": [{"id": 1}], "log": [{"id": 1}], "bank": [{"sum": 4}]}
         assert await fate(bus, uid) == ("done", "")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_fail() -> None:
@@ -83,7 +84,7 @@ async def test_a_message_that_one_target_drops_goes_to_the_others_and_is_done() 
             assert got(bus) == (others or {})
             output = ("dropped", "small") if others is None else ("done", "to log: small")
             assert await fate(bus, uid) == output
-            assert (await bus.bus.store.check_accounting()).balanced
+            assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_target_that_is_named_twice_gets_each_in_its_own_place_and_none_twice() -> None:
@@ -156,7 +157,7 @@ async def test_a_message_that_is_dead_for_one_target_is_reported_beside_a_delive
         await bus.settled()
         assert got(bus) == {"erp": [{"id": 1}], "bank": [{"sum": 2}]}
         assert (await fate(bus, uid))[0] == "done"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_delivery_that_is_released_ends_its_message_though_another_target_had_dropped_it() -> None:
@@ -170,4 +171,4 @@ async def test_a_delivery_that_is_released_ends_its_message_though_another_targe
         bus.bus.outbound.wake()
         await bus.settled()
         assert await fate(bus, uid) == ("done", "to log: small")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced

@@ -10,6 +10,7 @@ from support import held_items
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -39,7 +40,7 @@ async def test_a_released_delivery_has_its_whole_max_age_again_r12() -> None:
         away = False
         await bus.advance(15)
         assert await states(bus, "x") == ["delivered"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 LINES = (
@@ -64,7 +65,7 @@ async def test_a_blocked_order_key_follows_the_configuration_of_the_next_start_r
     async with open_config_harness(load(file, registry), registry, tmp_path) as bus:
         await bus.settled()
         assert await states(bus, "x") == after
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 SPLITS = (
@@ -99,7 +100,7 @@ async def test_splits_that_wait_for_room_at_one_target_hold_up_no_split_for_anot
         await bus.advance(5)
         assert len(bus.targets["down"].taken) % 450 == 0
         assert len(bus.targets["down"].taken) > 0
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def room(bus: Harness) -> bool:

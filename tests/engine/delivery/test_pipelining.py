@@ -25,6 +25,7 @@ from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.clock import VirtualClock
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import sent_records
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.engine.store.store import Store
@@ -161,7 +162,7 @@ async def test_a_delivery_under_way_at_a_crash_is_repeated_with_its_id_and_marke
     async with bus_with_broker(left, script, way) as bus:
         await all_are(bus, "delivered")
         assert await select(bus, "SELECT maybe_sent FROM delivery") == [(1,)] * len(BODIES)
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
     assert sorted((item.id, item.content) for item in attempts if item.maybe_sent) == first
     assert sorted(body for body, _ in script.seen) == BODIES
 

@@ -14,6 +14,9 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins
@@ -49,14 +52,14 @@ async def test_the_first_member_gets_all_and_the_next_one_takes_over_under_the_s
         await bus.settled()
         assert taken(bus) == {"a": 1, "b": 1}
         assert {bus.targets[name].received[-1].id for name in ("a", "b")} == {f"{sent.id}.erp"}
-        journey = await bus.bus.store.journey(sent.id)
+        journey = await bus.bus.store.query(read_journey, sent.id)
         assert journey is not None
         (row,) = journey.deliveries
         assert [attempt.place for attempt in row.attempt_rows] == ["target.a"]
         assert row.note.startswith("at b"), "the journal says who has it"
         await send(bus, 3)
         assert taken(bus) == {"a": 1, "b": 2}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_when_no_member_is_available_the_delivery_waits_and_begins_with_the_first_again() -> None:
@@ -156,7 +159,7 @@ async def test_a_delivery_cut_off_by_a_stop_goes_to_the_same_member_after_the_st
     async with open_config_harness(loaded, REGISTRY, tmp_path) as bus:
         await bus.settled()
         assert taken(bus) == {"b": 1}
-        journey = await bus.bus.store.journey(sent.id)
+        journey = await bus.bus.store.query(read_journey, sent.id)
         assert journey is not None
         attempts = [(attempt.place, attempt.code) for row in journey.deliveries for attempt in row.attempt_rows]
         assert attempts[1:] == [("target.b", "D492")]
@@ -272,7 +275,7 @@ async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() ->
             await bus.bus.pauses.resume("target", name, by="test")
         await bus.advance(301)
         assert taken(bus) == {"a": 1}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_paused_r12() -> None:
@@ -297,6 +300,6 @@ async def test_a_delivery_of_a_group_ages_while_one_member_can_be_tried() -> Non
         bus.targets["c"].answer("down for 1h")
         sent = await bus.send("r", '{"k": 1}')
         await bus.advance(1200)
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert state.state == "dead"

@@ -24,8 +24,8 @@ async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(
     """After a failed read the order is given up, but no row."""
 
     async def overtaken(*arguments: Any) -> Any:
-        store.read_due = read_due
-        found = await read_due(*arguments)
+        store.read = read
+        found = await read(*arguments)
         for _ in range(3):
             rows = (await accept(store, "erp")).deliveries
             assert not window.has_room_for(rows) and not window.idle
@@ -40,7 +40,7 @@ async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(
         for _ in range(3):
             await accept(store, "erp")
         window = PrefetchWindow("erp", store, clock, room)
-        read_due, store.read_due = store.read_due, overtaken
+        read, store.read = store.read, overtaken
         running = asyncio.create_task(window.run())
         try:
             while len(taken) < 6:
@@ -60,8 +60,8 @@ async def test_a_row_that_is_released_and_becomes_due_during_a_read_is_not_left_
     """Another node returns a follower, which the outcome of the row before it then makes due."""
 
     async def overtaken(*arguments: Any) -> Any:
-        store.read_due = read_due
-        found = await read_due(*arguments)
+        store.read = read
+        found = await read(*arguments)
         (row,) = (await accept(store, "erp")).deliveries
         assert window.reserve_follower(row)
         window.release(row)
@@ -71,7 +71,7 @@ async def test_a_row_that_is_released_and_becomes_due_during_a_read_is_not_left_
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         window = PrefetchWindow("erp", store, clock)
-        read_due, store.read_due = store.read_due, overtaken
+        read, store.read = store.read, overtaken
         running = asyncio.create_task(window.run())
         try:
             await until(lambda: window.in_memory)
@@ -84,7 +84,7 @@ async def test_a_cleared_window_does_not_get_the_rows_that_waited_for_its_read(t
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         window = PrefetchWindow("erp", store, clock)
-        store.read_due = lambda *_: hang()
+        store.read = lambda *_: hang()
         running = asyncio.create_task(window.run())
         await until(lambda: window.reading)
         window.enqueue((await accept(store, "erp")).deliveries)

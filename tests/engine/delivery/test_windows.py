@@ -12,6 +12,7 @@ from support.waiting import until
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
 
@@ -78,7 +79,7 @@ async def test_a_delivery_outside_the_window_waits_also_after_a_restart_and_a_re
         assert bus.targets["erp"].bodies == []
         await bus.advance(2 * HOUR)
         assert bus.targets["erp"].bodies == [b"2"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_source_takes_messages_in_its_window_only(tmp_path: Path) -> None:

@@ -15,6 +15,8 @@ from support.kills_after_commits import deaths, record_marks, taken
 from esb import Accepted, Component, Incoming, hook
 from esb.clock import VirtualClock
 from esb.engine.store import unsaved_messages
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import StoreError
 from esb.testing.harness import open_config_harness, open_harness
 
@@ -62,7 +64,7 @@ def sent(bus):
 
 
 async def check_accounting(bus, accepted):
-    check = await bus.bus.store.check_accounting()
+    check = await bus.bus.store.query(check_accounting_now)
     query = "SELECT sum(n) FROM account WHERE entry = 'accepted'"
     assert check.balanced
     assert await bus.bus.store.query(lambda db: db.execute(query).fetchone()) == (accepted,)
@@ -86,7 +88,7 @@ async def test_a_message_that_fails_is_stored_with_its_attempt_and_tried_again()
         assert await stored(bus) == [0, 2, 3]
         await bus.advance(600)
         assert sent(bus) == [0, 1, 2]
-        [delivery] = (await bus.bus.store.journey(results[1].id)).deliveries
+        [delivery] = (await bus.bus.store.query(read_journey, results[1].id)).deliveries
         assert (delivery.state, delivery.attempts, len(delivery.attempt_rows)) == ("delivered", 2, 1)
         assert [letter.id for letter in await held_items.found(bus.bus.store, "dead")] == [f"{results[2].id}.erp"]
         await check_accounting(bus, 4)
@@ -169,7 +171,7 @@ async def test_a_crash_after_any_commit_loses_nothing_and_repeats_with_the_same_
                 await again.advance(600)
                 assert {**before, **taken(again, ["erp"])} == made
                 assert all(is_marked for id, is_marked in marks if id in before)
-                assert (await again.bus.store.check_accounting()).balanced
+                assert (await again.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_an_outcome_is_saved_although_the_source_is_cancelled_during_the_commit(monkeypatch):

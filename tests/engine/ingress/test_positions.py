@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from esb import Accept, Accepted, Busy, Incoming, Position, Problem, StoreError
+from esb.admin.store import message_queries
 from esb.engine.store import write_queue
 from esb.engine.store.outbox import lifecycle
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
@@ -96,7 +97,7 @@ async def test_an_invalid_message_is_quarantined_in_its_place_and_advances_the_p
             [record(0), replace(record(1), problem=BROKEN), replace(record(2), body=b"[")]
         )
         assert (kinds(results), await positions(bus)) == ([Accepted] * 3, {"0": 2})
-        assert len(await bus.bus.store.messages(state="quarantined")) == 2
+        assert len(await bus.bus.store.query(message_queries.messages, state="quarantined")) == 2
 
 
 @pytest.mark.parametrize("batch_items", [2, 1000])

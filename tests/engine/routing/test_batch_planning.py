@@ -20,6 +20,7 @@ from support.kills_after_commits import deaths, taken
 from esb import Accepted, Component, Incoming, Invalid, Message, PipelinedAccept, hook
 from esb.clock import VirtualClock
 from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.store import Store
 from esb.testing.harness import Harness, open_config_harness, open_harness
@@ -207,7 +208,7 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
                 await again.settled()
                 assert await stored_bodies(again) == bodies
                 assert {**before, **taken(again, ["erp"])} == made
-                assert (await again.bus.store.check_accounting()).balanced
+                assert (await again.bus.store.query(check_accounting_now)).balanced
     assert {3, 6} <= counts
 
 

@@ -10,6 +10,8 @@ from support.three_targets import state_of, with_three_targets
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import open_harness
 
 
@@ -24,7 +26,7 @@ async def test_a_message_that_no_case_wants_stays_parked_when_its_always_targets
         await bus.settled()
         assert await state_of(bus, sent.id) == ("unmatched", "no case is true")
         assert len(bus.targets["arch"].taken) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_releasing_an_unmatched_message_plans_the_missing_deliveries_and_repeats_none_r13(tmp_path: Path) -> None:
@@ -49,7 +51,7 @@ async def test_releasing_an_unmatched_message_plans_the_missing_deliveries_and_r
         await bus.settled()
         assert {name: len(double.taken) for name, double in bus.targets.items()} == {"arch": 1, "x": 1, "y": 1}
         assert (await state_of(bus, sent.id))[0] == "done"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize(("outcome", "state"), [("dead", "dead"), ("park", "unmatched")])
@@ -64,7 +66,7 @@ async def test_a_message_that_a_case_sets_aside_stays_so_beside_other_deliveries
         await bus.settled()
         assert await state_of(bus, sent.id) == (state, "look at it")
         assert [len(bus.targets[name].taken) for name in ("arch", "x")] == [1, 1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_case_false_for_a_missing_field_is_named_with_match_all_too() -> None:
@@ -76,6 +78,6 @@ async def test_a_case_false_for_a_missing_field_is_named_with_match_all_too() ->
     async with open_harness(text) as bus:
         sent = await bus.send("r", "{}")
         await bus.settled()
-        journey = await bus.bus.store.journey(sent.id)
+        journey = await bus.bus.store.query(read_journey, sent.id)
         assert journey is not None
         assert "two" in str(journey)

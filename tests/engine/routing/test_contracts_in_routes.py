@@ -7,6 +7,7 @@ import logging
 
 import pytest
 
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Invalid
 from esb.testing.harness import Harness, open_harness
 
@@ -32,7 +33,7 @@ to = ["erp"]
 async def fate(bus: Harness, body: object) -> tuple[str, str]:
     accepted = await bus.send("r", body if isinstance(body, str) else json.dumps(body))
     await bus.settled()
-    state = await bus.bus.store.message_state(accepted.id)
+    state = await bus.bus.store.read(message_state, accepted.id)
     assert state is not None
     return state.state, state.reason
 
@@ -94,7 +95,7 @@ async def test_a_targets_contract_looks_at_the_very_bytes_also_of_what_no_step_h
         for body, state in (('{"id":  1}', "done"), ("{}", "quarantined"), ("no json", "quarantined")):
             accepted = await bus.send("as-it-came", body)
             await bus.settled()
-            found = await bus.bus.store.message_state(accepted.id)
+            found = await bus.bus.store.read(message_state, accepted.id)
             assert found is not None and found.state == state
         assert bus.targets["erp"].bodies == [b'{"id":  1}']
 

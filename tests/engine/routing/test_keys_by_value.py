@@ -14,7 +14,9 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
+from esb.admin.store import message_queries
 from esb.engine.routing.compiled_route import fill_template
+from esb.engine.store.journeys import list_deliveries
 from esb.expressions import Environment
 from esb.plugin.option_types import AS_KEY
 from esb.testing.harness import Harness, open_harness
@@ -114,14 +116,14 @@ async def effects(user: User, spellings: Sequence[str | None]) -> list[Any]:
     """The towns or keys of the messages, or the number of messages in each delivery."""
     async with open_harness(user.config(), files=FILES) as bus:
         await send_all(bus, spellings)
-        rows = await bus.bus.store.messages()
+        rows = await bus.bus.store.query(message_queries.messages)
         delivered = [json.loads(data) for data in bus.targets["out"].bodies]
         if refused := [row for row in rows if row.state == "quarantined"]:
             return [
                 "refused" if row.reason.endswith(("has no value", "is missing")) else row.reason for row in refused
             ] + delivered
         if user.shows == "order key":
-            found = await bus.bus.store.with_reader(lambda reader: reader.deliveries())
+            found = await bus.bus.store.query(list_deliveries)
             return sorted(row.order_key or "" for row in found if row.target == "out")
         if user.shows == "business key":
             return sorted((row.keys.get("k") for row in rows), key=str)
@@ -179,7 +181,7 @@ async def test_a_repeat_with_another_value_is_still_a_conflict() -> None:
         for text in ('{"k": 100, "sum": 1.50}', '{"k": 100.0, "sum": "1.5"}', '{"k": 100, "sum": 15}'):
             await bus.send("r", text)
             await bus.settled()
-        [held] = await bus.bus.store.messages(state="quarantined")
+        [held] = await bus.bus.store.query(message_queries.messages, state="quarantined")
         assert held.reason.startswith("conflict")
         assert len(bus.targets["out"].bodies) == 1
 
@@ -218,7 +220,7 @@ async def test_a_stored_key_stops_its_repeat_after_a_change_of_the_format(name: 
         await bus.apply_config(USERS[name].config(formats[1]))
         await send_all(bus, [*OLD_SPELLINGS, "600"])
         assert len(bus.targets["out"].bodies) == len(OLD_SPELLINGS) + 1
-        assert await bus.bus.store.messages(state="quarantined") == []
+        assert await bus.bus.store.query(message_queries.messages, state="quarantined") == []
 
 
 async def test_a_key_of_a_route_that_another_route_sends_to_stops_its_repeat_in_format_2() -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1
@@ -50,7 +51,7 @@ async def sent(text: str, **body: Any) -> tuple[str, str, list[Any]]:
     async with open_harness(text, files=FILES) as bus:
         accepted = await bus.send("r", json.dumps(body))
         await bus.settled()
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         return state.state, state.reason, [json.loads(body) for body in bus.targets["erp"].bodies]
 

@@ -16,6 +16,8 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import repairs
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
@@ -65,7 +67,7 @@ async def came(bus: Harness, **body: Any) -> tuple[str, str, list[Any]]:
 
 
 async def fate(bus: Harness, uid: str) -> tuple[str, str, list[Any]]:
-    state = await bus.bus.store.message_state(uid)
+    state = await bus.bus.store.read(message_state, uid)
     assert state is not None
     return state.state, state.reason, [json.loads(item) for item in bus.targets["erp"].bodies]
 
@@ -140,7 +142,7 @@ async def test_a_system_is_asked_again_until_it_is_ready_also_when_the_bus_ends_
         await bus.advance(120)
         assert [item.id for item in bus.targets["jobs"].taken] == [f"{uid}.jobs.2001", f"{uid}.jobs.2002"]
         assert await fate(bus, uid) == ("done", "", [{"id": 7, "job": {"state": "ready"}}])
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_system_that_is_never_ready_is_asked_up_to_the_bound_and_again_after_a_release() -> None:
@@ -190,7 +192,7 @@ async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
         assert (b"repaired: " in kept) == bool(mended)
         counts = await bus.bus.store.query(repairs.read_counts)
         assert counts == ({"r": dict.fromkeys(mended, 1)} if mended else {})
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize(

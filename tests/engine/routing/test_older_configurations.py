@@ -13,6 +13,7 @@ from esb.config.loader import load
 from esb.config.locations import restore_config
 from esb.engine.bus import open_bus
 from esb.engine.staged.splitter import Splitter
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import NewBody
 from esb.message.message import Headers, Message
 from esb.plugin.registry import load_plugins
@@ -128,7 +129,7 @@ async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configurat
     config = load(write_config(tmp_path, text + "[var]\nx = 1\n", {}), registry)
     async with open_config_harness(config, registry, tmp_path, clock=clock) as bus:
         await bus.advance(10)
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert state.state == "split"
         assert bus.targets["out"].bodies == [b'{"a":"1"}']

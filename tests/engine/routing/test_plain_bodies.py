@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from esb.admin.store import message_queries
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -65,6 +66,8 @@ async def test_values_that_a_step_adds_are_written_in_their_json_forms(
         await bus.send("r", GIVEN)
         await bus.settled()
         if output is None:
-            assert [message.state for message in await bus.bus.store.messages(limit=2)] == ["quarantined"]
+            assert [message.state for message in await bus.bus.store.query(message_queries.messages, limit=2)] == [
+                "quarantined"
+            ]
         else:
             assert [body.decode() for body in bus.targets["out"].bodies] == [whole % output]

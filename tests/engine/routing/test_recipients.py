@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Invalid
 from esb.testing.harness import Harness, open_harness
 
@@ -28,7 +30,7 @@ async def test_a_message_goes_to_the_targets_that_it_names_each_once() -> None:
         await bus.send("r", '{"to": "b"}')
         await bus.settled()
         assert counts(bus) == {"a": 1, "b": 2, "c": 2}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize(
@@ -42,7 +44,7 @@ async def test_a_name_that_is_not_allowed_sends_nothing_and_the_message_goes_whe
     async with open_harness(config_text(f'{to}bad = "dead"')) as bus:
         sent = await bus.send("r", f'{{"to": {output}}}')
         await bus.settled()
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert (state.state, counts(bus)) == ("dead", {})
     async with open_harness(config_text(f'{to}bad = "reply 422"')) as bus:

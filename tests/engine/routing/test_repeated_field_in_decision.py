@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.shapes import hl7
 
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1
@@ -28,6 +29,6 @@ async def test_repetitions_that_no_rule_names_get_the_general_rule(flags: str, u
         sent = await bus.send("results", hl7(f"OBX|1|||||||{flags}"))
         await bus.settled()
         if urgency is None:
-            assert "has 2 repetitions" in (await bus.bus.store.message_state(sent.id)).reason
+            assert "has 2 repetitions" in (await bus.bus.store.read(message_state, sent.id)).reason
         else:
             assert [urgency in body for body in bus.targets["lab"].bodies] == [True]

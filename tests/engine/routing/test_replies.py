@@ -11,6 +11,8 @@ import pytest
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Rejected
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
@@ -72,7 +74,7 @@ async def asked(bus: Harness, seconds: float = 30, **body: Any) -> tuple[str, in
 
 
 async def state(bus: Harness, uid: str) -> tuple[str, str]:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found.state, found.reason
 
@@ -86,7 +88,7 @@ async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: s
         assert (status, body) == (201, {"order": 7})
         found = await bus.bus.store.sender_status(uid)
         assert found is not None and found.answer is not None and found.answer.headers == {"location": "/7"}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize("steps", ["", ASKS])
@@ -145,7 +147,7 @@ async def test_an_answer_that_comes_as_a_message_of_its_own_finds_the_sender_by_
             assert await bus.run_until_done(1, sender)
             assert output(sender.result().reply) == (200, {"ok": True})
             assert (await state(bus, answer.id))[0] == "done"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6() -> None:
@@ -164,7 +166,7 @@ async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6
         ]
         found = await bus.bus.store.sender_status(uid)
         assert found is not None and found.answer is not None and found.answer.body == b"1"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came_meanwhile_r3(tmp_path: Path) -> None:
@@ -197,7 +199,7 @@ async def test_a_message_whose_sender_no_longer_waits_is_not_sent_over_other_rou
         _, status, _ = await asked(bus, n=1)
         await bus.advance(600)
         assert (status, len(bus.targets["erp"].taken)) == (202, taken)
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_an_answer_that_is_handed_on_twice_under_one_key_is_joined_once_r3() -> None:
@@ -212,7 +214,7 @@ async def test_an_answer_that_is_handed_on_twice_under_one_key_is_joined_once_r3
             await bus.send("inbox", '{"about": "4711", "result": 1}')
             await bus.settled()
         assert output(sender.result().reply) == (200, 1)
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_late_answer_of_a_target_of_the_route_itself_stands_at_the_address_too_r6() -> None:
@@ -239,7 +241,7 @@ async def test_an_answer_for_nobody_is_set_aside_also_before_steps_that_make_req
         await bus.advance(5)
         assert await state(bus, answer.id) == ("unmatched", "no caller waits for a reply to '4712'")
         assert bus.targets["crm"].received == []
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_repeat_waits_for_the_answer_that_the_first_request_waits_for_r3() -> None:
@@ -295,7 +297,7 @@ async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message
             uid, status, body = await asked(bus, 0, n=1, items=ITEMS)
             assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
             assert body["detail"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_sender_waits_while_one_part_may_still_be_answered_r6() -> None:

@@ -14,6 +14,8 @@ from support.three_targets import state_of, with_three_targets
 from esb import Busy, hook
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import StoreError
 from esb.testing.harness import Harness, open_harness
 
@@ -39,7 +41,7 @@ async def test_a_key_that_comes_twice_in_a_split_is_one_order_and_the_file_goes_
         await bus.settled()
         assert sorted(item["id"] for item in bodies(bus)) == ["1", "2", "3", "5", "6"]
         for uid in (sent.id, again.id):
-            state = await bus.bus.store.message_state(uid)
+            state = await bus.bus.store.read(message_state, uid)
             assert state is not None
             assert state.state == "split"
         reported = await bus.bus.store.query(
@@ -51,7 +53,7 @@ async def test_a_key_that_comes_twice_in_a_split_is_one_order_and_the_file_goes_
         ]
         (conflict,) = await held_items.found(bus.bus.store, "quarantine")
         assert conflict.reason.startswith("conflict with another body: message ")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_one_message_that_is_handed_over_twice_is_one() -> None:
@@ -62,7 +64,7 @@ async def test_one_message_that_is_handed_over_twice_is_one() -> None:
         await bus.send("a", '{"id": 1, "n": 2}')
         await bus.settled()
         assert len(bodies(bus)) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_known_key_leaves_no_message_waiting_behind_it_r14() -> None:
@@ -119,7 +121,7 @@ async def test_a_quarantined_message_is_shown_beside_a_dead_delivery() -> None:
         assert (
             await held_items.discard(store, "parked", Selection(), OperatorAction(what="discard", why="known"))
         ).count == 1
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
 
 
 class Boom:
@@ -144,10 +146,10 @@ async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus(
     route = '[route.r]\nfrom = { memory = "r" }\ndo = [{ read = "json" }]\nto = ["erp"]\n'
     async with open_harness(BEGIN + target + route, plugins=[Boom(error)]) as bus:
         sent = await bus.send("r", '{"id": "1"}')
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert state.state == "quarantined"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_fault_of_the_local_disk_is_no_fault_of_a_target() -> None:
@@ -181,7 +183,7 @@ async def test_a_handed_over_message_with_a_known_key_is_a_repeat_and_refuses_no
         await bus.settled()
         assert [len(bus.targets[name].taken) for name in ("arch", "x")] == [2, 1]
         assert "duplicate" in (await state_of(bus, again.id))[1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_full_target_behind_another_route_refuses_the_sender_of_the_first_route_r9() -> None:

@@ -7,7 +7,9 @@ from pathlib import Path
 from esb.admin.store.dead_letters import discard_deliveries, release_deliveries
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.journeys import DeliveryRow
+from esb.engine.store.journeys import DeliveryRow, read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -40,7 +42,7 @@ async def send(bus: Harness, slip: str) -> str:
 
 
 async def stops(bus: Harness, uid: str) -> list[DeliveryRow]:
-    journey = await bus.bus.store.journey(uid)
+    journey = await bus.bus.store.query(read_journey, uid)
     assert journey is not None
     return list(journey.deliveries)
 
@@ -61,7 +63,7 @@ async def test_each_stop_waits_for_the_one_before_and_one_may_come_twice() -> No
             bus.targets[name].answer(took, took)
         await send(bus, "c, a, b, a")
         assert taken == ["c", "a", "b", "a.2"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_dead_stop_holds_the_routing_slip_until_it_is_released() -> None:
@@ -77,10 +79,10 @@ async def test_a_dead_stop_holds_the_routing_slip_until_it_is_released() -> None
         bus.bus.outbound.wake()
         await bus.settled()
         assert await states(bus, uid) == ["a delivered", "b delivered", "c delivered"]
-        state = await bus.bus.store.message_state(uid)
+        state = await bus.bus.store.read(message_state, uid)
         assert state is not None
         assert state.state == "done"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_stop_that_an_operator_discards_is_skipped() -> None:

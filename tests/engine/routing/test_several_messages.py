@@ -8,6 +8,7 @@ from support.mllp_peers import bus_at, line_to, message
 from support.ports import free_port
 from support.shapes import hl7
 
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1
@@ -39,7 +40,7 @@ async def test_a_batch_is_held_with_the_split_to_write(part: str, text: str) -> 
     async with open_harness(CONFIG.format(**{"target": "", "route": "", "steps": "", part: text})) as bus:
         _, two = [await bus.send("adt", hl7("PID|1||7") * count) for count in (1, 2)]
         await bus.settled()
-        status = await bus.bus.store.message_state(two.id)
+        status = await bus.bus.store.read(message_state, two.id)
         assert (len(bus.targets["lab"].bodies), status.state) == (1, "quarantined")
         assert 'split = "body.messages"' in status.reason
 

@@ -23,6 +23,8 @@ from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import NewMessage, Stored
 from esb.engine.store.startup import StartReport, count_crashes
 from esb.plugin.interfaces import Reply
@@ -49,7 +51,7 @@ async def send(bus: Harness, *messages: Any) -> list[str]:
 
 
 async def fate(bus: Harness, uid: str) -> tuple[str, str]:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found.state, found.reason
 
@@ -65,7 +67,7 @@ async def test_the_lines_of_an_order_become_one_message_when_all_are_there_r21()
         late, _ = await send(bus, lines[0], lines[3])
         assert (await fate(bus, late)) == ("unmatched", "late: its group has ended (count)")
         assert len(bodies(bus)) == 2
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_group_ends_by_its_time_with_what_it_has() -> None:
@@ -77,7 +79,7 @@ async def test_a_group_ends_by_its_time_with_what_it_has() -> None:
         assert bodies(bus) == []
         await bus.advance(1)
         assert [len(body) for body in bodies(bus)] == [2, 1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_the_message_that_a_condition_names_ends_its_group_and_the_next_one_begins_another() -> None:
@@ -108,7 +110,7 @@ memory = "y"
         await send(bus, {"id": 8, "lines": [{"n": 1}, {"n": "two"}, {"n": 3}]}, {"id": 9, "lines": []})
         assert bodies(bus, "y") == [[{"n": 1, "double": 2}, {"n": 3, "double": 6}]]
         assert bodies(bus)[1:] == [[]]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_numbered_messages_go_on_in_order_and_no_gap_is_waited_for_for_ever() -> None:
@@ -124,7 +126,7 @@ async def test_numbered_messages_go_on_in_order_and_no_gap_is_waited_for_for_eve
         assert (await fate(bus, late)) == ("unmatched", "late: number 4 was waited for no longer")
         await send(bus, {"k": "a", "n": 8}, {"k": "b", "n": 1})
         assert [body["n"] for body in bodies(bus)][5:] == [8, 1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 ALL = """[route.parts]
@@ -167,7 +169,7 @@ async def test_a_kill_after_any_commit_gives_the_same_groups_r21(tmp_path: Path)
                 await send_all(again)
                 await again.advance(31)
                 assert {**before, **taken(again, ["x"])} == made
-                assert (await again.bus.store.check_accounting()).balanced
+                assert (await again.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r21() -> None:
@@ -185,7 +187,7 @@ async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r2
         assert [len(body) for body in bodies(bus)] == [2, 1], "b ends with what it has"
         await send(bus, {"order": "b"})
         assert bodies(bus)[2:] == [{"order": "b"}]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.slow
@@ -196,7 +198,7 @@ async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_co
         await bus.apply_config(config_text())
         await bus.settled()
         assert [body["n"] for body in bodies(bus)] == list(range(2, 301))
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_itself() -> None:
@@ -211,7 +213,7 @@ async def test_a_part_that_is_corrected_after_its_whole_is_gathered_goes_on_by_i
         bus.bus.outbound.wake()
         await bus.settled()
         assert bodies(bus)[1:] == [[{"n": 4, "half": 2}]]
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
 
 
 async def test_open_groups_are_listed_with_their_start() -> None:
@@ -328,7 +330,7 @@ to = ["x"]
             await bus.settled()
         await bus.advance(60)
         assert bodies(bus)[1:] == [{"n": 1, "told": 10}, {"n": 3, "told": 30}]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r15(tmp_path: Path) -> None:

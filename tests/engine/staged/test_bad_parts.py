@@ -8,6 +8,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import waive_rule
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.store_access import writable_access
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
 from esb.features.quality.commands import bad_share
 from esb.features.quality.endpoints import score_routes
@@ -55,7 +56,7 @@ async def test_a_held_file_names_its_rows_and_goes_on_when_the_limit_is_waived()
     async with open_harness(CONFIG.replace("LIMIT", '"5%"'), files=FILES) as bus:
         uid = (await bus.send("r", ROWS)).id
         await bus.settled()
-        state = await bus.bus.store.message_state(uid)
+        state = await bus.bus.store.read(message_state, uid)
         assert (state.state, state.parts) == ("quarantined", 0)
         assert "3 of 10 parts are invalid (30.0%): line 9 (body.Amount), line 10 (" in state.reason
         request = {"rule": "max_bad", "ids": [uid], "actor": "ann", "reason": "agreed"}
@@ -69,7 +70,7 @@ async def test_a_held_file_tells_each_finding_of_its_field_list_once_and_without
     async with open_harness(CONFIG.replace("LIMIT", '"any"'), files=FILES) as bus:
         uid = (await bus.send("r", "Amount;Day\n5.000;1\n6.000;1\nmuch;1\n")).id
         await bus.settled()
-        reason = (await bus.bus.store.message_state(uid)).reason
+        reason = (await bus.bus.store.read(message_state, uid)).reason
         assert reason.endswith("line 4 (body.Amount); body.Amount is more than 1000; body.Amount is not a number")
 
 

@@ -17,6 +17,8 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import Rejected
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
@@ -68,7 +70,7 @@ async def test_a_route_answers_another_one_and_is_in_the_accounts() -> None:
         uid = await sent(bus, customer=7)
         assert got(bus) == [{"customer": {"id": 7, "name": "ACME"}}]
         assert await fate(bus, uid) == ("done", "")
-        journey = await bus.bus.store.journey(uid)
+        journey = await bus.bus.store.query(read_journey, uid)
         assert journey is not None
         assert [(item.route, item.made, item.state) for item in journey.handed] == [("customer", "call", "done")]
         assert [(item.target, item.state) for item in journey.deliveries] == [
@@ -98,7 +100,7 @@ async def test_a_route_that_ends_without_a_reply_says_so_at_once(called: str, wh
         assert (state, got(bus)) == ("quarantined", [])
         assert reason.startswith("route:customer: it ended without a reply")
         assert why in reason
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_called_route_asks_others_itself() -> None:
@@ -134,7 +136,7 @@ async def test_a_reply_that_comes_too_late_goes_to_nobody_and_its_message_says_s
         await bus.advance(6)
         assert got(bus) == [{"customer": {"id": 7}, "told": {"route:customer": None}}]
         await bus.advance(60)
-        journey = await bus.bus.store.journey(uid)
+        journey = await bus.bus.store.query(read_journey, uid)
         assert journey is not None
         assert [(item.state, item.reason) for item in journey.handed] == [
             ("done", "late: no caller waits for its reply")
@@ -222,7 +224,7 @@ to = ["crm"]"""
         await sent(bus, customer=9)
         await bus.advance(700)
         assert len(bus.targets["crm"].taken) == 1, "what nobody waits for any more is not sent"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.slow
@@ -251,7 +253,7 @@ do = [{ read = "json" }, { answers = "{body.about}", with = "{body.name}" }]"""
         await bus.settled()
         state, reason = await fate(bus, answer.id)
         assert (state, reason[:20]) == ("unmatched", "late: the sender of ")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_calls_go_on_after_a_reload_r11() -> None:

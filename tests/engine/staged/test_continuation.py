@@ -11,7 +11,9 @@ from support.store_builders import NOW, accept, check_books, delivery, message, 
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import NewMessage, OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
@@ -59,10 +61,10 @@ async def test_a_chunk_and_the_parents_place_are_one_commit_r5(tmp_path: Path) -
             Progress(message=row, made=[part(row, 3, "erp", last=True)], next_index=3, state="split")
         )
         assert await store.open_messages(10) == []
-        fate = await store.message_state(row.uid)
+        fate = await store.read(message_state, row.uid)
         assert fate is not None
         assert (fate.state, fate.parts, fate.stage) == ("split", 3, "")
-        journey = await store.journey(row.uid)
+        journey = await store.query(read_journey, row.uid)
         assert journey is not None
         assert journey.parts == {"open": 2, "quarantined": 1}
         await check_books(store)
@@ -91,10 +93,10 @@ async def test_an_input_that_breaks_off_ends_as_quarantined_and_its_parts_stand_
         await store.save_progress(Progress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1))
         reason = "1 part made, stopped at line 2: unclosed quote"
         await store.save_progress(Progress(message=row, state="quarantined", reason=reason, next_index=1))
-        fate = await store.message_state(row.uid)
+        fate = await store.read(message_state, row.uid)
         assert fate is not None
         assert (fate.state, fate.reason, fate.parts) == ("quarantined", reason, 1)
-        assert len((await store.read_due("erp", NOW, 10))[0]) == 1
+        assert len((await store.read(read_due, "erp", NOW, 10))[0]) == 1
         await check_books(store)
 
 
@@ -138,7 +140,7 @@ async def test_ordered_parts_stand_in_line_across_chunks_r14(tmp_path: Path) -> 
             uids += [item.uid for item in made]
             await store.save_progress(Progress(message=row, made=made, stage="split:1", next_index=index * 2))
         taken = []
-        rows, _ = await store.read_due("erp", NOW, 10)
+        rows, _ = await store.read(read_due, "erp", NOW, 10)
         while rows:
             assert len(rows) == 1
             taken.append(rows[0].uid)
@@ -158,7 +160,7 @@ async def test_a_released_message_gets_its_deliveries_from_its_new_plan(tmp_path
         assert [(item.target, item.content) for item in rows] == [("erp", b"<good/>"), ("wms", b"{}")]
         assert await store.open_messages(10) == []
         await check_books(store)
-        ((again,), _) = await store.read_due("erp", NOW, 10)
+        ((again,), _) = await store.read(read_due, "erp", NOW, 10)
         assert again == rows[0]
         assert [(await settle(store, item)).state for item in rows] == ["open", "done"]
         await check_books(store)
@@ -170,7 +172,7 @@ async def test_a_released_message_may_end_in_planning_again(tmp_path: Path) -> N
         await held_items.release(store, "parked", Selection(), OperatorAction(what="release"))
         (row,) = await store.open_messages(10)
         await store.save_progress(Progress(message=row, state="unmatched", reason="no case still"))
-        fate = await store.message_state(stored.uid)
+        fate = await store.read(message_state, stored.uid)
         assert fate is not None
         assert (fate.state, fate.reason) == ("unmatched", "no case still")
         assert [group.count for group in await held_items.groups(store, "parked")] == [1]

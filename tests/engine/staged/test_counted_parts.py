@@ -21,6 +21,8 @@ from esb.config.locations import save_last_good
 from esb.engine.staged import part_reader
 from esb.engine.store import unsaved_messages
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.errors import StoreError
 from esb.testing.harness import open_config_harness, open_harness, write_config
@@ -59,7 +61,7 @@ async def begin(bus, text=FILE):
 async def drop(bus, text=FILE):
     accepted = await begin(bus, text)
     await bus.settled()
-    return await bus.bus.store.journey(accepted.id)
+    return await bus.bus.store.query(read_journey, accepted.id)
 
 
 def sent(bus, target="erp"):
@@ -68,7 +70,7 @@ def sent(bus, target="erp"):
 
 async def check_accounting(bus, parts=None, deliveries=None):
     store = bus.bus.store
-    assert (await store.check_accounting()).balanced
+    assert (await store.query(check_accounting_now)).balanced
     totals = dict(await store.query(lambda db: db.execute("SELECT entry, sum(n) FROM account GROUP BY 1").fetchall()))
     assert (totals["made part"], totals["delivered"]) == (parts or len(IDS), deliveries or len(IDS))
     assert await store.read_backlog() == {}
@@ -121,11 +123,11 @@ async def test_parts_that_wait_for_a_slow_target_are_stored(monkeypatch):
         bus.targets["erp"].on_delivered = answers.wait
         accepted = await begin(bus)
         await bus.bus.staged.wait_planned(accepted.id)
-        assert (await bus.bus.store.journey(accepted.id)).parts == {"open": len(IDS)}
+        assert (await bus.bus.store.query(read_journey, accepted.id)).parts == {"open": len(IDS)}
         answers.set()
         await bus.advance(1)
         assert sent(bus) == IDS
-        assert (await bus.bus.store.journey(accepted.id)).parts == {"done": len(IDS)}
+        assert (await bus.bus.store.query(read_journey, accepted.id)).parts == {"done": len(IDS)}
         await check_accounting(bus)
 
 

@@ -12,6 +12,7 @@ import pytest
 from support.kills_after_commits import deaths, taken
 
 from esb.clock import VirtualClock
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Reply
 from esb.testing.harness import Answer, Harness, open_config_harness, open_harness
@@ -82,4 +83,4 @@ async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_on
             async with open_config_harness(bus.bus.config, bus.bus.registry, place, clock=VirtualClock(end)) as again:
                 await come(again)
                 assert {**before, **taken(again, NAMES)} == made
-                assert (await again.bus.store.check_accounting()).balanced
+                assert (await again.bus.store.query(check_accounting_now)).balanced

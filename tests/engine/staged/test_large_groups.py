@@ -12,6 +12,7 @@ from support import held_items
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.staged import large_groups
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import Harness, open_harness
 
 ITEMS = [{f"k{number}": "x" * 30_000} for number in range(5)]
@@ -44,7 +45,7 @@ async def release(bus: Harness, reason: str) -> list[Any]:
     await held_items.release(bus.bus.store, "quarantine", Selection(), OperatorAction(what="test"))
     bus.bus.outbound.wake()
     await bus.settled()
-    assert (await bus.bus.store.check_accounting()).balanced
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
     return [json.loads(body) for body in bus.targets["erp"].bodies]
 
 

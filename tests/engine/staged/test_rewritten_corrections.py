@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 from support import held_items
 
+from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.features.workers.ownership import group_routes
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness, write_config
@@ -37,7 +39,7 @@ def rows(cell: str, second: str = "6", ids: str = "abcd") -> str:
 async def drop(bus: Harness, text: str, name: str = "orders.csv") -> None:
     await bus.send("orders", text, about={"name": name, "path": f"drop/{name}", "size": len(text)})
     await bus.advance(1)
-    assert (await bus.bus.store.check_accounting()).balanced
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 def sent(bus: Harness) -> str:
@@ -146,7 +148,7 @@ async def test_rows_that_were_parked_as_unclear_are_not_dropped_as_repeats() -> 
         changed = rows("#", ids="abcde").replace("a,5", "a,9")
         await drop(bus, changed + '"f,5')
         await drop(bus, changed + "f,5,6\n")
-        assert [row for row in await bus.bus.store.messages() if row.state == "dropped"] == []
+        assert [row for row in await bus.bus.store.query(message_queries.messages) if row.state == "dropped"] == []
         assert sent(bus).replace("f", "") == "acd"
 
 

@@ -9,9 +9,11 @@ import pytest
 from esb_plugins.file_kit.rejected_rows import format_rejected
 from support import held_items
 
+from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import HeldQueue
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.features.workers.ownership import group_routes
 from esb.testing.harness import Harness, open_harness
 
@@ -42,7 +44,7 @@ async def drop(bus: Harness, text: str, name: str = "orders.csv") -> str:
         "orders", text.encode("latin-1"), about={"name": name, "path": f"drop/{name}", "size": len(text)}
     )
     await bus.advance(1)
-    assert (await bus.bus.store.check_accounting()).balanced
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
     return accepted.id
 
 
@@ -51,7 +53,7 @@ def sent(bus: Harness) -> str:
 
 
 async def states(bus: Harness, key: str) -> list[str]:
-    return sorted(row.state for row in await bus.bus.store.messages(key=key))
+    return sorted(row.state for row in await bus.bus.store.query(message_queries.messages, key=key))
 
 
 async def held(bus: Harness, box: HeldQueue = "quarantine") -> list[Any]:
@@ -64,7 +66,7 @@ async def release(bus: Harness, text: str = "", box: HeldQueue = "quarantine") -
     await held_items.release(bus.bus.store, box, Selection(), ACTION)
     bus.bus.outbound.wake()
     await bus.settled()
-    assert (await bus.bus.store.check_accounting()).balanced
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ async def test_a_list_is_found_by_each_item_until_its_message_is_deleted() -> No
     route = 'keys = { order = "{body.rows.map(r, r.id)}" }\nretain = { body = "1m", journey = "1m" }'
     async with open_harness(config(route)) as bus:
         await drop(bus, CORRECTED)
-        [whole] = await bus.bus.store.messages(key="order=2")
+        [whole] = await bus.bus.store.query(message_queries.messages, key="order=2")
         assert (whole.state, whole.keys) == ("split", {"order": "1, 2, 3"})
         for _ in range(4):  # the parts go first, the bodies before the journeys
             await bus.advance(3700)
@@ -117,7 +119,7 @@ async def test_known_rows_are_not_stored_again_however_they_are_written() -> Non
     async with open_harness(config(ONCE)) as bus:
         await drop(bus, CORRECTED + "1,5\n")
         await drop(bus, '"n","id"\r\n"5","1"\r\n6,2\r\n')
-        newest, *others = await bus.bus.store.messages()
+        newest, *others = await bus.bus.store.query(message_queries.messages)
         assert (sent(bus), len(others), newest.reason) == ("123", 4, "2 of 2 parts are duplicates")
 
 
@@ -142,7 +144,11 @@ async def test_bad_and_changed_rows_that_are_polled_again_are_held_once() -> Non
         for _ in range(3):
             await bus.send("orders", FAULTY + "1,99\n")
             await bus.settled()
-        assert (sent(bus), len(await held(bus)), len(await bus.bus.store.messages())) == ("13", 2, 7)
+        assert (sent(bus), len(await held(bus)), len(await bus.bus.store.query(message_queries.messages))) == (
+            "13",
+            2,
+            7,
+        )
 
 
 @pytest.mark.parametrize(("route", "row", "box"), [("", "1,9", "quarantine"), ('duplicate = "park"', "1,5", "parked")])
@@ -243,7 +249,7 @@ async def discard_and_prune(bus: Harness) -> None:
     for _ in range(4):
         await bus.advance(3700)
         await bus.bus.store.run_maintenance({"orders": bus.bus.config.routes["orders"].retain})
-    assert await bus.bus.store.messages() == []
+    assert await bus.bus.store.query(message_queries.messages) == []
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
@@ -272,7 +278,7 @@ async def test_no_empty_message_is_gathered_from_known_rows() -> None:
         await drop(bus, CORRECTED)
         await drop(bus, CORRECTED)
         assert gathered(bus) == ["123"]
-        assert (await bus.bus.store.messages())[0].reason == "3 of 3 parts are duplicates"
+        assert (await bus.bus.store.query(message_queries.messages))[0].reason == "3 of 3 parts are duplicates"
 
 
 async def test_a_discarded_row_can_be_corrected_after_it_was_pruned() -> None:

@@ -10,6 +10,7 @@ from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -69,7 +70,7 @@ async def test_a_corrected_message_is_gathered_once_with_all_its_parts(read: str
         await bus.advance(3 * DAY_S)
         assert gathered(bus) == [["1", "2", "3"]]
         assert await quarantined(bus) == []
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_corrected_part_waits_for_the_rest_of_its_message() -> None:
@@ -92,7 +93,7 @@ async def test_the_parts_of_a_discarded_message_are_not_kept() -> None:
         await bus.advance(2 * DAY_S)
         assert gathered(bus) == []
         assert await bus.bus.store.read(lambda db: db.execute("SELECT count(*) FROM item").fetchone()[0]) == 0
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_corrected_part_of_a_discarded_message_is_sent() -> None:

@@ -21,6 +21,8 @@ from esb.clock import VirtualClock
 from esb.config.sections.topics import retention_by_name
 from esb.engine import reload as changing
 from esb.engine.ingress.source_runner import SourceState
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 BEGIN = (
@@ -47,7 +49,7 @@ async def events(bus: Harness) -> list[bytes]:
 
 
 async def state_of(bus: Harness, uid: str) -> tuple[str, str]:
-    found = await bus.bus.store.message_state(uid)
+    found = await bus.bus.store.read(message_state, uid)
     assert found is not None
     return found.state, found.reason
 
@@ -58,7 +60,7 @@ async def test_every_subscriber_gets_what_a_route_publishes() -> None:
         await bus.settled()
         assert bus.targets["bank"].bodies == bus.targets["erp"].bodies == [b"order 0", b"order 1", b"order 2"]
         assert await state_of(bus, sent[0].id) == ("done", "")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
         assert await bus.bus.store.query(lambda db: db.execute("SELECT count(*) FROM ledger").fetchone()) == (0,)
 
 
@@ -93,7 +95,7 @@ async def test_an_event_that_a_subscriber_refuses_is_quarantined() -> None:
         await bus.settled()
         rows = await bus.bus.store.query(lambda db: db.execute("SELECT route, made, state FROM message").fetchall())
         assert ("billing", "source", "quarantined") in rows
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.slow
@@ -110,7 +112,7 @@ async def test_whenever_the_process_is_killed_every_subscriber_has_each_event_on
                 await send_all(again)
                 await again.settled()
                 assert {**before, **taken(again, BOTH)} == made
-                assert (await again.bus.store.check_accounting()).balanced
+                assert (await again.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_events_go_after_their_time_but_not_before_every_subscriber_has_them_r10() -> None:
@@ -129,7 +131,7 @@ async def test_events_go_after_their_time_but_not_before_every_subscriber_has_th
         await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config))
         assert bus.targets["bank"].bodies == [b"old", b"unread"]
         assert await events(bus) == []
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_status_and_metrics_say_what_a_subscriber_has_yet_to_get() -> None:
@@ -210,7 +212,7 @@ async def test_a_subscriber_that_is_set_back_gets_the_events_since_then_as_new_m
         assert bus.targets["bank"].bodies == [b"old", b"new", b"new"]
         assert len({item.id for item in bus.targets["bank"].taken}) == 3
         assert bus.targets["erp"].bodies == [b"old", b"new"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
         with pytest.raises(UnknownName, match='did you mean "billing"'):
             await replay_subscription(create_control_bus(bus.bus), {**asked, "name": "biling"})
 
@@ -281,7 +283,7 @@ async def test_an_event_with_the_key_of_another_one_is_parked_r3() -> None:
         first, other = await bus.bus.store.query(lambda db: db.execute(query).fetchall())
         assert first[0] == "done"
         assert other == ("quarantined", "the key '7' was already used with another payload")
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_route_that_gets_what_it_publishes_itself_comes_to_an_end() -> None:

@@ -10,7 +10,11 @@ import msgspec
 import pytest
 from support.store_builders import NOW, accept, check_books, delivery, message, opened, rows_of, settle, state_of
 
+from esb.admin.store import message_queries
 from esb.clock import VirtualClock
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import Acceptance, Stored
 from esb.errors import Conflict, MessageError, StoreError
 
@@ -20,7 +24,7 @@ async def test_an_accepted_message_is_on_disk_with_its_deliveries(tmp_path: Path
         stored = await accept(store, delivery("erp", body=b"{}", values={"url": "/a"}), delivery("wms"), data=b"<o/>")
         assert [row.target for row in stored.deliveries] == ["erp", "wms"]
         assert [row.content for row in stored.deliveries] == [b"{}", b"<o/>"]
-        rows, more = await store.read_due("erp", NOW, 10)
+        rows, more = await store.read(read_due, "erp", NOW, 10)
         assert not more
         assert rows == [stored.deliveries[0]]
         assert rows[0].values == {"url": "/a"}
@@ -41,7 +45,7 @@ async def test_a_delivery_read_back_is_the_one_that_was_handed_out(tmp_path: Pat
             about={"name": "f"},
         )
         for row in stored.deliveries:
-            found, _ = await store.read_due(row.target, NOW, 10)
+            found, _ = await store.read(read_due, row.target, NOW, 10)
             assert row in found
 
 
@@ -187,7 +191,7 @@ async def test_a_message_without_deliveries_is_done_at_once(tmp_path: Path) -> N
         stored = await accept(store)
         assert stored.state == "done"
         ended = await accept(store, state="dropped", reason="a test order")
-        fate = await store.message_state(ended.uid)
+        fate = await store.read(message_state, ended.uid)
         assert fate is not None
         assert (fate.state, fate.reason) == ("dropped", "a test order")
         await check_books(store)
@@ -208,10 +212,10 @@ async def test_a_hand_over_to_another_route_is_one_commit_and_has_accounts_of_it
         inner = message("erp", route="inner", made="route")
         stored = await accept(store, "bank", made_messages=[inner], route="outer")
         assert {row.route for row in stored.deliveries} == {"outer", "inner"}
-        journey = await store.journey(stored.uid)
+        journey = await store.query(read_journey, stored.uid)
         assert journey is not None
         assert [item.uid for item in journey.handed] == [inner.uid]
-        child = await store.journey(inner.uid)
+        child = await store.query(read_journey, inner.uid)
         assert child is not None
         assert (child.parent, child.root) == (stored.uid, stored.uid)
         await check_books(store)
@@ -221,8 +225,8 @@ async def test_a_delivery_that_is_due_later_is_not_handed_out_now(tmp_path: Path
     async with opened(tmp_path) as store:
         stored = await accept(store, delivery("erp", due=NOW + 60))
         assert stored.deliveries == []
-        assert await store.read_due("erp", NOW, 10) == ([], False)
-        assert await store.next_due("erp", NOW) == NOW + 60
+        assert await store.read(read_due, "erp", NOW, 10) == ([], False)
+        assert await store.read(engine_queries.next_due, "erp", NOW) == NOW + 60
 
 
 async def test_the_position_of_a_source_is_committed_with_its_message(tmp_path: Path) -> None:
@@ -247,9 +251,9 @@ async def test_a_message_is_found_by_its_business_key(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, "erp", keys={"order": "4711", "customer": "c 9"})
         await accept(store, "erp", keys={"order": "4712"})
-        assert [row.uid for row in await store.messages(key="4711")] == [stored.uid]
-        assert [row.keys["customer"] for row in await store.messages(key="c 9")] == ["c 9"]
-        assert [row.uid for row in await store.messages(key=stored.uid)] == [stored.uid]
+        assert [row.uid for row in await store.query(message_queries.messages, key="4711")] == [stored.uid]
+        assert [row.keys["customer"] for row in await store.query(message_queries.messages, key="c 9")] == ["c 9"]
+        assert [row.uid for row in await store.query(message_queries.messages, key=stored.uid)] == [stored.uid]
 
 
 async def test_the_body_is_kept_with_its_hash_and_shared_by_deliveries(tmp_path: Path) -> None:

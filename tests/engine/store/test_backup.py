@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 from support.store_builders import NOW, accept, body_of, check_books, opened, rows_of, settle
 
+from esb.admin.store import message_queries
 from esb.admin.store.backup import restore
 from esb.clock import VirtualClock
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.store import Store
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
 
@@ -22,7 +24,7 @@ async def backed_up(folder: Path, place: Path) -> str:
     async with opened(folder) as store:
         (row,) = (await accept(store, "erp")).deliveries
         await settle(store, row)
-        await accept(store, "erp", body=await store.write_body(LARGE))
+        await accept(store, "erp", body=await store.bodies.write(LARGE))
         last = await accept(store, "shop")
         await store.backup(place)
     return last.uid
@@ -47,9 +49,9 @@ async def test_a_restored_store_is_another_generation_and_says_what_may_repeat_r
         assert by == "restore"
         assert "2 deliveries wait and may be repeated" in reason
         await check_books(store)
-        (large,), _ = await store.read_due("erp", LATER, 10)
+        (large,), _ = await store.read(read_due, "erp", LATER, 10)
         assert await store.read_body(large.body_id) == LARGE
-        (action,) = await store.with_reader(lambda reader: reader.actions())
+        (action,) = await store.query(message_queries.actions)
         assert (action.what, action.why) == ("restore", reason)
     async with opened(tmp_path / "new", VirtualClock(LATER + 9)) as store:
         assert store.generation == int(LATER), "only the first start is one of a copy"
@@ -138,7 +140,7 @@ async def test_a_damaged_backup_and_a_folder_that_is_no_backup_are_refused(tmp_p
 
 async def test_a_backup_that_fails_leaves_nothing_and_one_that_is_there_is_kept(tmp_path: Path) -> None:
     async with opened(tmp_path / "var") as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         await accept(store, "erp", body=kept)
         body = tmp_path / "var" / "bodies" / str(kept.file)
         body.rename(tmp_path / "aside")

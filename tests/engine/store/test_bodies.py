@@ -13,6 +13,7 @@ from support.store_builders import NOW, accept, body_of, check_books, delivery, 
 
 from esb.clock import VirtualClock
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import NewBody
 from esb.engine.store.sqlite import body_files
 from esb.errors import Conflict, Invalid, StoreError
@@ -31,9 +32,9 @@ def files(folder: Path) -> list[str]:
 
 async def test_a_small_body_lives_in_its_row_and_a_large_one_in_a_file(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        small = await store.write_body(b"x" * 65_536)
+        small = await store.bodies.write(b"x" * 65_536)
         assert (small.file, small.size) == (None, 65_536)
-        large = await store.write_body(LARGE)
+        large = await store.bodies.write(LARGE)
         assert large.data is None
         assert large.sha256 == hashlib.sha256(LARGE).digest()
         assert (tmp_path / "bodies" / str(large.file)).read_bytes() == LARGE
@@ -48,7 +49,7 @@ async def test_bytes_a_file_and_a_stream_are_kept_alike(tmp_path: Path, size: in
     path.write_bytes(data)
     async with opened(tmp_path / "var") as store:
         for given in (data, path, pieces(data)):
-            kept = await store.write_body(given)
+            kept = await store.bodies.write(given)
             assert (kept.size, kept.sha256) == (size, hashlib.sha256(data).digest())
             assert await store.read_new_body(kept) == data
     assert path.read_bytes() == data
@@ -60,7 +61,7 @@ async def test_a_body_over_the_limit_is_refused_and_leaves_no_file(tmp_path: Pat
     async with opened(tmp_path / "var") as store:
         for given in (LARGE, path, pieces(LARGE), pieces(LARGE, 200)):
             with pytest.raises(Invalid) as refused:
-                await store.write_body(given, 70_000)
+                await store.bodies.write(given, 70_000)
             assert refused.value.status == 413
         assert files(tmp_path / "var") == []
 
@@ -70,8 +71,8 @@ async def test_a_link_is_not_followed_and_a_pipe_never_waited_for(tmp_path: Path
     os.mkfifo(tmp_path / "pipe")
     async with opened(tmp_path / "var") as store:
         with pytest.raises(StoreError, match="cannot be read"):
-            await store.write_body(tmp_path / "link")
-        assert (await store.write_body(tmp_path / "pipe")).size == 0
+            await store.bodies.write(tmp_path / "link")
+        assert (await store.bodies.write(tmp_path / "pipe")).size == 0
 
 
 async def test_a_sender_that_breaks_off_leaves_no_file(tmp_path: Path) -> None:
@@ -81,19 +82,19 @@ async def test_a_sender_that_breaks_off_leaves_no_file(tmp_path: Path) -> None:
 
     async with opened(tmp_path) as store:
         with pytest.raises((ConnectionResetError, StoreError)):
-            await store.write_body(broken())
+            await store.bodies.write(broken())
         assert files(tmp_path) == []
 
 
 async def test_a_large_message_is_delivered_from_its_file(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         stored = await accept(store, "erp", body=kept)
         (row,) = stored.deliveries
         assert (row.content, row.body_file, row.size) == (None, kept.file, len(LARGE))
         assert await store.read_body(row.body_id) == LARGE
         assert b"".join([piece async for piece in store.stream_body(row.body_id)]) == LARGE
-        ((again,), _) = await store.read_due("erp", NOW, 1)
+        ((again,), _) = await store.read(read_due, "erp", NOW, 1)
         assert again == row
         ((number, file),) = rows_of(tmp_path, "SELECT id, file FROM body")
         assert str(number) == file
@@ -111,10 +112,10 @@ async def test_the_large_body_of_a_hand_over_becomes_a_file_too(tmp_path: Path) 
 async def test_a_body_of_a_refused_or_repeated_message_is_unlinked(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp", key="k", payload=b"1" * 32)
-        again = await accept(store, "erp", key="k", payload=b"1" * 32, body=await store.write_body(LARGE))
+        again = await accept(store, "erp", key="k", payload=b"1" * 32, body=await store.bodies.write(LARGE))
         assert again.duplicate
         with pytest.raises(Conflict):
-            await accept(store, "erp", key="k", payload=b"2" * 32, body=await store.write_body(LARGE))
+            await accept(store, "erp", key="k", payload=b"2" * 32, body=await store.bodies.write(LARGE))
         assert files(tmp_path) == []
 
 
@@ -122,9 +123,9 @@ async def test_a_body_that_was_kept_and_never_named_is_unlinked_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with opened(tmp_path) as store:
-        named = await store.write_body(LARGE)
+        named = await store.bodies.write(LARGE)
         await accept(store, "erp", body=named)
-        await store.write_body(LARGE)
+        await store.bodies.write(LARGE)
         monkeypatch.setattr(body_files, "ORPHAN_AGE_S", -1.0)
         await store.run_maintenance({})
         assert files(tmp_path) == [named.file]
@@ -132,7 +133,7 @@ async def test_a_body_that_was_kept_and_never_named_is_unlinked_in_the_end(
 
 async def test_orphan_files_are_deleted_at_the_start_and_referenced_ones_are_not(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         await accept(store, "erp", body=kept)
     (tmp_path / "bodies" / "999").write_bytes(b"left over")
     (tmp_path / "bodies" / ".7.part").write_bytes(b"half")
@@ -144,7 +145,7 @@ async def test_orphan_files_are_deleted_at_the_start_and_referenced_ones_are_not
 async def test_a_file_is_unlinked_after_the_row_that_named_it_and_a_backup_holds_that_back(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         (row,) = (await accept(store, "erp", body=kept)).deliveries
         await settle(store, row)
         clock.advance(8 * 86400)
@@ -174,13 +175,13 @@ async def test_a_large_body_is_fsynced_before_its_name_and_its_name_before_the_r
     async with open_store(tmp_path, clock=VirtualClock(NOW), reserve=0) as store:
         monkeypatch.setattr(os, "fsync", fsync)
         monkeypatch.setattr(Path, "rename", renamed)
-        await store.write_body(LARGE)
+        await store.bodies.write(LARGE)
         assert done == ["file", "rename", "folder"]
 
 
 async def test_a_backup_is_a_store_of_its_own_with_its_bodies(tmp_path: Path) -> None:
     async with opened(tmp_path / "var") as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         stored = await accept(store, "erp", body=kept)
         backup = asyncio.ensure_future(store.backup(tmp_path / "copy"))
         more = [await accept(store, "erp") for _ in range(20)]
@@ -190,7 +191,7 @@ async def test_a_backup_is_a_store_of_its_own_with_its_bodies(tmp_path: Path) ->
     async with opened(tmp_path / "copy") as copy:
         assert copy.clean_start
         assert await copy.read_body(stored.deliveries[0].body_id) == LARGE
-        rows, _ = await copy.read_due("erp", NOW, 100)
+        rows, _ = await copy.read(read_due, "erp", NOW, 100)
         assert {row.uid for row in rows} <= {stored.uid, *(item.uid for item in more)}
         await check_books(copy)
 
@@ -204,7 +205,7 @@ async def test_bodies_of_deliveries_are_counted_once_where_they_are_shared(tmp_p
 
 async def test_a_vanished_file_is_a_clear_error(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        kept = await store.write_body(LARGE)
+        kept = await store.bodies.write(LARGE)
         (row,) = (await accept(store, "erp", body=kept)).deliveries
         (tmp_path / "bodies" / str(kept.file)).unlink()
         with pytest.raises(StoreError, match="cannot be read"):

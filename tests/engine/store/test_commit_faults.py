@@ -14,6 +14,7 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 from support.waiting import until
 
 from esb.engine.store import writer
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.records import Stored
 from esb.engine.store.sqlite import connection, disk_reserve
 from esb.engine.store.store import Store
@@ -305,7 +306,7 @@ async def test_a_query_that_takes_too_long_is_interrupted(tmp_path: Path) -> Non
             await store.with_reader(
                 lambda reader: reader.query(lambda db: db.execute(endless).fetchone()), seconds=0.02
             )
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
 
 
 async def test_unbalanced_accounts_are_named(tmp_path: Path) -> None:
@@ -314,12 +315,12 @@ async def test_unbalanced_accounts_are_named(tmp_path: Path) -> None:
         stored = await accept(store, "erp")
         await settle(store, stored.deliveries[0])
         await store.write(lambda transaction: transaction.db.execute("DELETE FROM delivery WHERE id = 1") and None)
-        account = await store.check_accounting()
+        account = await store.query(check_accounting_now)
         assert not account.balanced
         assert account.differences == ("deliveries of erp: 2 recorded, 1 found, 0 pruned",)
         await store.write(
             lambda transaction: transaction.db.execute("UPDATE message SET state = 'dead' WHERE id = 2") and None
         )
-        account = await store.check_accounting()
+        account = await store.query(check_accounting_now)
         assert "messages of orders: 1 recorded as done, 0 found, 0 pruned" in account.differences
         assert "messages of orders: 0 recorded as dead, 1 found, 0 pruned" in account.differences

@@ -13,10 +13,14 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import release_held
+from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 
@@ -74,7 +78,7 @@ async def test_a_dead_letter_keeps_its_id_when_it_is_released_r13(tmp_path: Path
         clock.advance(100)
         acted = await held_items.release(store, "dead", Selection(), RELEASE)
         assert (acted.count, acted.targets) == (1, {"erp"})
-        ((row,), _) = await store.read_due("erp", NOW + 100, 10)
+        ((row,), _) = await store.read(read_due, "erp", NOW + 100, 10)
         assert (row.id, row.attempts, row.since) == (f"{uid}.erp", 0, NOW + 100)
         assert await state_of(store, uid) == "open"
         await check_books(store)
@@ -92,7 +96,7 @@ async def test_a_release_never_touches_what_a_target_has_already(tmp_path: Path)
         await settle(store, stored.deliveries[1], "dead", reason="no")
         acted = await held_items.release(store, "dead", Selection(ids=(stored.uid,)), RELEASE)
         assert (acted.count, acted.targets) == (1, {"wms"})
-        assert await store.read_due("erp", NOW, 10) == ([], False)
+        assert await store.read(read_due, "erp", NOW, 10) == ([], False)
         await check_books(store)
 
 
@@ -126,7 +130,7 @@ async def test_a_delivered_message_is_sent_once_more_as_a_new_round_r13(tmp_path
             await settle(store, row)
         for number in (1, 2):
             assert (await held_items.resend(store, name, OperatorAction(what="replay"))).count == 1
-            ((row,), _) = await store.read_due("erp", NOW, 10)
+            ((row,), _) = await store.read(read_due, "erp", NOW, 10)
             assert (row.id, row.content) == (f"{stored.uid}.erp.r{number}", b"{}")
             assert await state_of(store, stored.uid) == "open"
             await check_books(store)
@@ -144,7 +148,7 @@ async def test_discarded_letters_end_as_dropped_with_the_reason(tmp_path: Path) 
         uid = await dead(store)
         assert (await held_items.discard(store, "dead", Selection(), DISCARD)).count == 1
         assert await state_of(store, uid) == "dropped"
-        journey = await store.journey(uid)
+        journey = await store.query(read_journey, uid)
         assert journey is not None
         assert journey.deliveries[0].reason == "discarded: a test order"
         assert await held_items.groups(store, "dead") == []
@@ -159,7 +163,7 @@ async def test_an_edited_delivery_sends_the_new_bytes_and_keeps_the_old_ones(tmp
         await held_items.edit(store, item.id, b'{"n": 22}', OperatorAction(what="edit", actor="ann"))
         await check_books(store)
         await held_items.release(store, "dead", Selection(), RELEASE)
-        ((row,), _) = await store.read_due("erp", NOW, 10)
+        ((row,), _) = await store.read(read_due, "erp", NOW, 10)
         assert (row.content, row.size, row.media) == (b'{"n": 22}', 9, "application/json")
         shown = await held_items.show(store, item.id)
         assert shown is not None
@@ -231,9 +235,9 @@ async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_
         reported = await release_held(control, {"kind": "dead", "all": True, "reason": "the target is mended"})
         assert reported["released"] == 1000
         assert (await store.read_backlog())["erp"][0] == 1000
-        rows, more = await store.read_due("erp", NOW, 1000)
+        rows, more = await store.read(read_due, "erp", NOW, 1000)
         assert (len(rows), more) == (500, False), "what is live comes next"
-        rows, _ = await store.read_due("erp", NOW + 5, 1000)
+        rows, _ = await store.read(read_due, "erp", NOW + 5, 1000)
         assert len(rows) == 1000, "the other 500 at 100 a second"
         await check_books(store)
 
@@ -245,7 +249,7 @@ async def test_the_expiry_of_something_released_by_hand_is_forgotten(tmp_path: P
         await settle(store, stored.deliveries[0], "dead", reason="no")
         clock.advance(3600)
         await held_items.release(store, "dead", Selection(), RELEASE)
-        ((row,), _) = await store.read_due("erp", clock.now(), 10)
+        ((row,), _) = await store.read(read_due, "erp", clock.now(), 10)
         assert row.expires is None
 
 
@@ -259,7 +263,7 @@ async def test_pauses_outlive_a_restart_and_are_noted(tmp_path: Path) -> None:
         assert (pause.scope, pause.name, pause.reason, pause.until, pause.by) == (
             "target", "erp", "they asked", NOW + 60, "ann",
         )  # fmt: skip
-        actions = await store.with_reader(lambda reader: reader.actions())
+        actions = await store.query(message_queries.actions)
         assert [(item.what, item.object, item.actor) for item in actions] == [
             ("resume", "route orders", "bob"),
             ("pause", "route orders", ""),
@@ -271,8 +275,8 @@ async def test_definitions_are_kept_by_their_hash_r11(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await store.save_definition("h1", "table", b"one")
         await store.save_definition("h1", "table", b"two")
-        assert await store.definition("h1") == b"one"
-        assert await store.definition("h2") is None
+        assert await store.read(engine_queries.definition, "h1") == b"one"
+        assert await store.read(engine_queries.definition, "h2") is None
 
 
 async def test_targets_and_routes_have_their_counts(tmp_path: Path) -> None:
@@ -281,8 +285,8 @@ async def test_targets_and_routes_have_their_counts(tmp_path: Path) -> None:
         (row, _) = (await accept(store, "erp", "wms")).deliveries
         await settle(store, row)
         await accept(store, delivery("wms", state="parked", reason="look"))
-        targets = {item.target: item for item in await store.with_reader(lambda reader: reader.targets())}
+        targets = {item.target: item for item in await store.query(message_queries.targets)}
         assert (targets["erp"].waiting, targets["erp"].dead, targets["erp"].delivered) == (0, 1, 1)
         assert (targets["wms"].waiting, targets["wms"].parked, targets["wms"].oldest) == (1, 1, NOW)
-        (route,) = await store.with_reader(lambda reader: reader.routes())
+        (route,) = await store.query(message_queries.routes)
         assert (route.came, route.open, dict(route.closed)) == (3, 2, {"dead": 1})

@@ -12,8 +12,10 @@ from typing import Any
 import pytest
 from support.paths import SUPPORT
 
+from esb.admin.store import message_queries
 from esb.clock import SystemClock
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.accounting import check_accounting_now
 
 pytestmark = pytest.mark.strace
 
@@ -42,8 +44,8 @@ async def made(folder: Path) -> None:
 async def kept(folder: Path) -> tuple[set[str], bool]:
     """The messages that are on disk afterwards, and whether the accounting balances."""
     async with open_store(folder / "var", clock=SystemClock(), durable=False) as store:
-        rows = await store.messages(limit=1000)
-        return {row.uid for row in rows}, (await store.check_accounting()).balanced
+        rows = await store.query(message_queries.messages, limit=1000)
+        return {row.uid for row in rows}, (await store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize("at", [6, 7, 20, 30])

@@ -17,6 +17,7 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
+from esb.admin.store import message_queries
 from esb.admin.store.backup import restore
 from esb.admin.store.dead_letter_queries import Selection
 from esb.auth.refresh_tokens import Grant, GrantFile
@@ -45,7 +46,7 @@ async def readable(bus: Harness, backup: Path) -> dict[str, set[str]]:
 
 async def shown(bus: Harness) -> dict[str, object]:
     """Each message with its body."""
-    control, messages = create_control_bus(bus.bus), await bus.bus.store.messages(limit=1000)
+    control, messages = create_control_bus(bus.bus), await bus.bus.store.query(message_queries.messages, limit=1000)
     return {item.uid: (await show_message(control, {"id": item.uid, "body": "1"}))["body"] for item in messages}
 
 
@@ -103,7 +104,7 @@ async def test_the_store_of_a_removed_worker_is_converted_too(tmp_path: Path) ->
             await until(lambda: is_converted(tmp_path / "var") and is_converted(retired))
             assert marks_in_files(tmp_path / "var") == {}
             with open_reader(retired) as reader:
-                assert len(reader.messages(route="news")) == 1
+                assert len(reader.query(message_queries.messages, route="news")) == 1
 
 
 async def test_a_position_is_written_encrypted_and_is_an_error_without_its_key(tmp_path: Path) -> None:

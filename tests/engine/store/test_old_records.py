@@ -15,6 +15,7 @@ from esb.config.model import Retention
 from esb.engine.store import old_records
 from esb.engine.store.config_changes import Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.option_types import Duration
 
 DAY = 86400.0
@@ -34,7 +35,7 @@ async def test_very_old_days_become_one_sum_except_the_last_day_and_days_with_a_
         assert days == [(0, 3), (first + 2, 1), (first + 4, 1)]
         await check_books(store)
         for day in range(5):
-            assert (await store.check_accounting(NOW + day * DAY)).balanced
+            assert (await store.query(check_accounting_now, NOW + day * DAY)).balanced
         assert await store.query(read_last_messages, ["orders"]) == {"orders": LastMessage((first + 4) * DAY, False)}
 
 

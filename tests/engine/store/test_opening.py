@@ -17,12 +17,14 @@ from support import held_items
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 from support.waiting import until
 
-from esb.admin.store import dead_letter_queries
+from esb.admin.store import dead_letter_queries, message_queries
 from esb.clock import SystemClock, VirtualClock
 from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.store import startup
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.delivery_batches import save_batches
+from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.reader import Readers, open_reader
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.sqlite.inflight_journal import SLOTS, InflightJournal, decode_row
@@ -77,7 +79,7 @@ async def test_a_store_that_cannot_be_made_leaves_nothing_in_the_way_of_the_next
     )
     assert "disk I/O error" in done.stderr.decode() or done.returncode == 0, done.stderr.decode()
     async with opened(tmp_path) as store:
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
 
 
 async def test_durable_means_that_every_commit_is_fsynced_r8(tmp_path: Path) -> None:
@@ -199,7 +201,7 @@ async def test_a_file_that_lost_its_newest_rows_is_refused_and_says_how_to_go_on
     assert refused.value.code == "S531"
     (copy / "inflight").unlink()
     async with opened(copy) as store:
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
 
 
 async def test_a_wal_without_its_file_is_refused(tmp_path: Path) -> None:
@@ -222,7 +224,7 @@ async def test_what_was_committed_is_there_after_a_crash(tmp_path: Path) -> None
         await crashed(folder, copy)
     async with opened(copy) as store:
         assert not store.clean_start
-        rows, _ = await store.read_due("wms", NOW, 10)
+        rows, _ = await store.read(read_due, "wms", NOW, 10)
         assert [row.uid for row in rows] == [stored.uid]
         assert (await accept(store, "erp", key="k")).duplicate
         await check_books(store)
@@ -277,7 +279,7 @@ async def test_a_store_is_migrated_step_by_step(
         migrations, "MIGRATIONS", (*STEPS, STEP, lambda db: db.execute("UPDATE message SET colour = 'red'"))
     )
     async with opened(tmp_path) as store:
-        assert await store.message_state(rows_of(tmp_path, "SELECT uid FROM message")[0][0])
+        assert await store.read(message_state, rows_of(tmp_path, "SELECT uid FROM message")[0][0])
     assert rows_of(tmp_path, "SELECT colour FROM message") == [("red",)]
     assert "esb.db is converted for this version of esb; older versions cannot open it" in caplog.text
     assert rows_of(tmp_path, "PRAGMA user_version") == [(len(STEPS) + 3,)]
@@ -407,7 +409,7 @@ async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Pat
         await crashed(folder, tmp_path / "1")
     for number in (1, 2, 3):
         async with opened(tmp_path / str(number)) as store:
-            rows, _ = await store.read_due("erp", NOW, 10)
+            rows, _ = await store.read(read_due, "erp", NOW, 10)
             if number < 3:
                 assert [(item.crashes, item.maybe_sent) for item in rows] == [(number, True), (0, False)]
                 store.inflight.enter("delivery", row.row)
@@ -433,7 +435,7 @@ async def test_a_batch_is_parked_whole_when_one_member_was_under_way_at_three_cr
             store.inflight.enter("delivery", second)
             await crashed(tmp_path / str(number), tmp_path / str(number + 1))
     async with opened(tmp_path / "3") as store:
-        assert [item.row for item in (await store.read_due("erp", NOW, 10))[0]] == [other]
+        assert [item.row for item in (await store.read(read_due, "erp", NOW, 10))[0]] == [other]
         assert store.poisoned == 2
         assert len(await held_items.groups(store, "parked")) == 1
         await check_books(store)
@@ -445,10 +447,10 @@ async def test_a_finished_attempt_resets_the_count_of_crashes_r15(tmp_path: Path
         store.inflight.enter("delivery", row.row)
         await crashed(tmp_path / "0", tmp_path / "1")
     async with opened(tmp_path / "1") as store:
-        ((row,), _) = await store.read_due("erp", NOW, 1)
+        ((row,), _) = await store.read(read_due, "erp", NOW, 1)
         assert row.crashes == 1
         await settle(store, row, "due", due=NOW, attempt=attempt())
-        ((row,), _) = await store.read_due("erp", NOW, 1)
+        ((row,), _) = await store.read(read_due, "erp", NOW, 1)
         assert row.crashes == 0
 
 
@@ -492,8 +494,8 @@ async def test_a_stopped_store_is_read_without_being_changed(tmp_path: Path) -> 
         await settle(store, stored.deliveries[0], "dead", reason="no", attempt=attempt())
     before = (tmp_path / "esb.db").read_bytes()
     with open_reader(tmp_path) as reader:
-        assert reader.check_accounting().balanced
-        assert [row.uid for row in reader.messages(state="dead")] == [stored.uid]
+        assert reader.query(check_accounting_now).balanced
+        assert [row.uid for row in reader.query(message_queries.messages, state="dead")] == [stored.uid]
         assert [group.count for group in reader.query(dead_letter_queries.group_dead_letters, "dead")] == [1]
         assert reader.node()[0].startswith("node-")
     assert (tmp_path / "esb.db").read_bytes() == before
@@ -505,7 +507,7 @@ async def test_a_running_store_is_read_beside_it(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, "erp")
         with open_reader(tmp_path) as reader:
-            assert [row.uid for row in reader.messages()] == [stored.uid]
+            assert [row.uid for row in reader.query(message_queries.messages)] == [stored.uid]
 
 
 async def test_a_large_file_is_checked_beside_the_work_and_stops_accepting_at_a_finding_r8(
@@ -522,7 +524,7 @@ async def test_a_large_file_is_checked_beside_the_work_and_stops_accepting_at_a_
         await until(lambda: store.refusal is not None)
         with pytest.raises(StoreCorrupt, match="row 7 missing"):
             await accept(store, "erp")
-        ((row,), _) = await store.read_due("erp", NOW, 1)
+        ((row,), _) = await store.read(read_due, "erp", NOW, 1)
         assert (await settle(store, row)).state == "done"
 
 

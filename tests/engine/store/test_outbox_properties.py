@@ -21,6 +21,7 @@ from support.store_builders import NOW, attempt, check_books, delivery, message,
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import Acceptance, Progress, Settlement, Stored, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import Conflict
@@ -185,7 +186,7 @@ class Outbox(RuleBasedStateMachine):
     @rule()
     def page_in(self) -> None:
         for target in TARGETS:
-            rows, more = self.do(self.store.read_due(target, self.clock.now(), 5, self.hand))
+            rows, more = self.do(self.store.read(read_due, target, self.clock.now(), 5, self.hand))
             assert len(rows) <= 5
             assert more in (False, True)
             self.hand.update({row.row: row for row in rows})

@@ -19,6 +19,8 @@ from support.faulty_bus import OUT, drained, make, post, running
 
 from esb.clock import SystemClock
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 pytestmark = pytest.mark.slow
@@ -157,9 +159,9 @@ async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(
         for name, content in files.items():
             (folder / name).write_bytes(content)
         async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher) as store:
-            assert (await store.check_accounting()).balanced
+            assert (await store.query(check_accounting_now)).balanced
             for uid in known:
-                assert await store.message_state(uid) is not None, f"{uid} was acknowledged before the cut"
+                assert await store.read(message_state, uid) is not None, f"{uid} was acknowledged before the cut"
         with sqlite3.connect(folder / DATABASE_NAME) as db:
             assert db.execute("PRAGMA integrity_check").fetchone()[0] == "ok"
 

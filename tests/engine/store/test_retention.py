@@ -9,12 +9,15 @@ from pathlib import Path
 import pytest
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 
-from esb.admin.store import config_history, dead_letters
+from esb.admin.store import config_history, dead_letters, message_queries
 from esb.clock import VirtualClock
 from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.store import maintenance, retention
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import OpenMessage, Progress
 from esb.engine.store.retention import RetentionTimes
 from esb.engine.store.store import Store
@@ -57,16 +60,16 @@ async def test_the_body_goes_before_the_journey_and_the_accounts_keep_their_sums
         clock.advance(2 * DAY)
         assert (await store.run_maintenance({"orders": Retain()})).bodies == 1
         assert counts(tmp_path) == (0, 1, 1)
-        journey = await store.journey(uid)
+        journey = await store.query(read_journey, uid)
         assert journey is not None
         assert (journey.body, journey.message.state) == (None, "done")
-        assert [row.uid for row in await store.messages(key="4711")] == [uid]
+        assert [row.uid for row in await store.query(message_queries.messages, key="4711")] == [uid]
         await check_books(store)
         clock.advance(84 * DAY)
         assert (await store.run_maintenance({"orders": Retain()})).journeys == 1
         assert counts(tmp_path) == (0, 0, 0)
-        assert await store.messages(key="4711") == []
-        account = await store.check_accounting()
+        assert await store.query(message_queries.messages, key="4711") == []
+        account = await store.query(check_accounting_now)
         assert account.balanced
         assert {item.name: item.entries for item in account.sums} == {
             "orders": {"accepted": 1, "done": 1}, "erp": {"planned": 1, "delivered": 1},
@@ -112,7 +115,7 @@ async def test_an_expired_dead_letter_no_longer_blocks_its_key(tmp_path: Path) -
         follower = await accept(store, delivery("erp", order_key="k"))
         clock.advance(10 * DAY)
         await store.run_maintenance({"orders": Retain(dead=DAY)})
-        rows, _ = await store.read_due("erp", clock.now(), 10)
+        rows, _ = await store.read(read_due, "erp", clock.now(), 10)
         assert [row.uid for row in rows] == [follower.uid]
         await check_books(store)
 
@@ -136,7 +139,7 @@ async def test_a_parent_goes_after_its_last_part(tmp_path: Path) -> None:
             clock.advance(91 * DAY)
             await store.run_maintenance({"orders": Retain()})
         assert counts(tmp_path) == (0, 0, 0)
-        assert await store.message_state(parent.uid) is None
+        assert await store.read(message_state, parent.uid) is None
         await check_books(store)
 
 
@@ -175,7 +178,7 @@ async def test_the_ledger_remembers_how_a_pruned_message_ended(tmp_path: Path) -
         clock.advance(100 * DAY)
         for _ in range(2):
             await store.run_maintenance({"orders": Retain()})
-        assert await store.message_state(uid) is None
+        assert await store.read(message_state, uid) is None
         again = await accept(store, "erp", key="k")
         assert (again.duplicate, again.uid, again.state) == (True, uid, "done")
         clock.advance(300 * DAY)
@@ -187,10 +190,12 @@ async def test_the_oldest_closed_bodies_go_first_when_space_runs_out(tmp_path: P
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         for number in range(20):
-            stored = await accept(store, body=await store.write_body(bytes([number]) * 100_000), route=f"r{number % 2}")
+            stored = await accept(
+                store, body=await store.bodies.write(bytes([number]) * 100_000), route=f"r{number % 2}"
+            )
             clock.advance(1)
             assert stored.state == "done"
-        open_one = await accept(store, "erp", body=await store.write_body(b"x" * 100_000), route="r0")
+        open_one = await accept(store, "erp", body=await store.bodies.write(b"x" * 100_000), route="r0")
         before = await store.query(retention.count_used_bytes)
         await store.run_maintenance({"r0": Retain(), "r1": Retain()}, before)
         assert counts(tmp_path)[0] == 21
@@ -205,7 +210,7 @@ async def test_the_space_of_one_route_takes_nothing_from_the_others(tmp_path: Pa
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         for number in range(20):
-            await accept(store, body=await store.write_body(bytes([number]) * 100_000), route=f"r{number % 2}")
+            await accept(store, body=await store.bodies.write(bytes([number]) * 100_000), route=f"r{number % 2}")
             clock.advance(1)
         await store.run_maintenance({"r0": Retain(space=350_000), "r1": Retain()})
         left = "SELECT route, min(closed_at), count(*) FROM message WHERE body IS NOT NULL GROUP BY 1 ORDER BY 1"
@@ -278,14 +283,14 @@ async def test_old_entries_of_the_accounts_are_kept_by_the_day(tmp_path: Path) -
         (after,) = rows_of(tmp_path, "SELECT count(*) FROM account")[0]
         assert after < before / 5
         await check_books(store)
-        assert (await store.check_accounting(since=NOW)).balanced
+        assert (await store.query(check_accounting_now, since=NOW)).balanced
 
 
 async def test_the_accounts_of_a_period_balance_too(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for day in range(4):
             await done(store, accepted_at=NOW + DAY * day)
-        account = await store.check_accounting(since=NOW + 2 * DAY)
+        account = await store.query(check_accounting_now, since=NOW + 2 * DAY)
         assert account.balanced
         assert [item.came for item in account.sums] == [2, 2]
 
@@ -327,7 +332,7 @@ async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message
         clock.advance(80 * DAY)
         for _ in range(2):
             await store.run_maintenance({"orders": Retain(body=DAY, journey=DAY)})
-        assert await store.message_state(first.uid) is None
+        assert await store.read(message_state, first.uid) is None
         for claim in ("a", "b"):
             again = await accept(store, "erp", source_id=claim)
             assert (again.duplicate, again.uid, again.state, again.answer) == (True, first.uid, "done", thanks)

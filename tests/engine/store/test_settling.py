@@ -24,6 +24,9 @@ from support.store_builders import (
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.lifecycle import FIRST_ATTEMPTS, LAST_ATTEMPTS
 from esb.engine.store.records import Settlement
 
@@ -75,12 +78,12 @@ async def test_a_failed_attempt_keeps_its_class_code_place_and_time_and_a_good_o
         (row,) = (await accept(store, "erp")).deliveries
         failed = attempt(1, "transient", "D410", place="target.erp", params={"text": "refused"}, ms=12.5)
         await settle(store, row, "due", due=NOW + 5, attempt=failed, reason="D410", maybe_sent=True)
-        assert await store.read_due("erp", NOW, 10) == ([], False)
-        assert await store.next_due("erp", NOW) == NOW + 5
-        ((again,), _) = await store.read_due("erp", NOW + 5, 10)
+        assert await store.read(read_due, "erp", NOW, 10) == ([], False)
+        assert await store.read(engine_queries.next_due, "erp", NOW) == NOW + 5
+        ((again,), _) = await store.read(read_due, "erp", NOW + 5, 10)
         assert (again.attempts, again.maybe_sent) == (1, True)
         assert (await settle(store, again)).state == "done"
-        found = await store.journey(row.uid)
+        found = await store.query(read_journey, row.uid)
         assert found is not None
         (tries,) = [item.attempt_rows for item in found.deliveries]
         assert [(item.n, item.kind, item.code, item.place, item.ms) for item in tries] == [
@@ -100,7 +103,7 @@ async def test_of_very_many_attempts_the_first_and_the_last_are_kept_and_all_are
             await settle(store, row, "due", due=NOW, attempt=attempt(n))
         kept = [n for (n,) in rows_of(tmp_path, "SELECT n FROM attempt ORDER BY n")]
         assert kept == [*range(1, FIRST_ATTEMPTS + 1), *range(total - LAST_ATTEMPTS + 1, total + 1)]
-        ((found,), _) = await store.read_due("erp", NOW, 1)
+        ((found,), _) = await store.read(read_due, "erp", NOW, 1)
         assert found.attempts == total
 
 
@@ -154,7 +157,7 @@ async def test_a_note_of_the_target_is_kept(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         (row,) = (await accept(store, "erp")).deliveries
         await settle(store, row, note="order 99")
-        found = await store.journey(row.uid)
+        found = await store.query(read_journey, row.uid)
         assert found is not None
         assert (found.deliveries[0].note, found.deliveries[0].state) == ("order 99", "delivered")
 
@@ -163,7 +166,7 @@ async def test_a_forwarded_delivery_waits_until_its_outcome(tmp_path: Path) -> N
     async with opened(tmp_path) as store:
         (row,) = (await accept(store, "erp")).deliveries
         assert (await settle(store, row, "forwarded", counts=False)).state == "open"
-        assert await store.read_due("erp", NOW + 1e6, 10) == ([], False)
+        assert await store.read(read_due, "erp", NOW + 1e6, 10) == ([], False)
         await check_books(store)
         assert (await settle(store, row, "delivered")).state == "done"
         await check_books(store)
@@ -178,7 +181,7 @@ async def test_only_the_head_of_a_key_is_due_and_the_next_follows_in_the_same_co
         first, second, other = [await accept(store, ordered(key)) for key in ("k", "k", "x")]
         assert len(first.deliveries) == len(other.deliveries) == 1
         assert second.deliveries == []
-        rows, _ = await store.read_due("erp", NOW + 1e6, 10)
+        rows, _ = await store.read(read_due, "erp", NOW + 1e6, 10)
         assert [row.uid for row in rows] == [first.uid, other.uid]
         settled = await settle(store, first.deliveries[0])
         assert [row.uid for row in settled.promoted] == [second.uid]
@@ -203,7 +206,7 @@ async def test_a_retry_keeps_its_place_r14(tmp_path: Path) -> None:
         await accept(store, ordered())
         settled = await settle(store, first.deliveries[0], "due", due=NOW + 60, attempt=attempt())
         assert not settled.promoted
-        assert await store.read_due("erp", NOW, 10) == ([], False)
+        assert await store.read(read_due, "erp", NOW, 10) == ([], False)
 
 
 @pytest.mark.parametrize("end", ["dead", "parked"])
@@ -217,7 +220,7 @@ async def test_with_block_a_stuck_delivery_holds_its_key_until_an_operator_acts_
         assert second.deliveries == third.deliveries == []
         acted = await held_items.discard(store, box, Selection(), OperatorAction(what="discard", why="sent by hand"))
         assert (acted.count, acted.targets) == (1, {"erp"})
-        rows, _ = await store.read_due("erp", NOW, 10)
+        rows, _ = await store.read(read_due, "erp", NOW, 10)
         assert [row.uid for row in rows] == [second.uid]
         await check_books(store)
 
@@ -228,7 +231,7 @@ async def test_with_block_a_released_delivery_comes_before_those_that_waited_for
         await accept(store, ordered())
         await settle(store, first.deliveries[0], "dead", reason="no", attempt=attempt())
         await held_items.release(store, "dead", Selection(), OperatorAction(what="release"))
-        rows, _ = await store.read_due("erp", NOW, 10)
+        rows, _ = await store.read(read_due, "erp", NOW, 10)
         assert [row.uid for row in rows] == [first.uid]
         assert (rows[0].attempts, rows[0].round) == (0, 0)
         await check_books(store)
@@ -259,7 +262,7 @@ async def test_park_key_parks_all_present_and_later_deliveries_of_the_key_r14(tm
         await check_books(store)
         await held_items.discard(store, "dead", Selection(), OperatorAction(what="discard", why="by hand"))
         await held_items.release(store, "parked", Selection(), OperatorAction(what="release"))
-        rows, _ = await store.read_due("erp", NOW, 10)
+        rows, _ = await store.read(read_due, "erp", NOW, 10)
         assert [row.uid for row in rows] == [second.uid, other.uid]
         settled = await settle(store, rows[0])
         assert [row.uid for row in settled.promoted] == [third.uid]
@@ -277,10 +280,10 @@ async def test_an_expired_delivery_lets_the_next_of_its_key_go_r14(tmp_path: Pat
 async def test_rows_come_in_due_order_and_those_under_way_are_left_out(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         rows = [(await accept(store, delivery("erp", due=NOW - number))).deliveries[0] for number in range(10)]
-        page, more = await store.read_due("erp", NOW, 4)
+        page, more = await store.read(read_due, "erp", NOW, 4)
         assert more
         assert [row.row for row in page] == [row.row for row in reversed(rows)][:4]
-        page, more = await store.read_due("erp", NOW, 20, {row.row: 0 for row in page})
+        page, more = await store.read(read_due, "erp", NOW, 20, {row.row: 0 for row in page})
         assert not more
         assert [row.row for row in page] == [row.row for row in reversed(rows)][4:]
 
@@ -301,8 +304,8 @@ async def test_retry_clocks_are_cleared_when_an_operator_says_so(tmp_path: Path)
             await settle(store, row, "due", due=NOW + 3600, attempt=attempt())
         await accept(store, delivery("wms", due=NOW + 3600))
         assert await store.retry_now("erp") == 3
-        assert len((await store.read_due("erp", NOW, 10))[0]) == 3
-        assert await store.read_due("wms", NOW, 10) == ([], False)
+        assert len((await store.read(read_due, "erp", NOW, 10))[0]) == 3
+        assert await store.read(read_due, "wms", NOW, 10) == ([], False)
 
 
 async def test_rows_of_a_target_that_is_gone_are_parked_as_no_target_r11(tmp_path: Path) -> None:

@@ -30,6 +30,7 @@ from esb.clock import VirtualClock
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import Progress, Stored, StoredDelivery
 from esb.errors import StoreError
 
@@ -52,7 +53,7 @@ async def test_retention_keeps_a_delivery_beside_a_held_one_r10(tmp_path: Path) 
         clock.advance(2 * DAY)
         await store.run_maintenance({"orders": Keep(dead=DAY)})
         await check_books(store)
-        ((row,), _) = await store.read_due("audit", clock.now(), 10)
+        ((row,), _) = await store.read(read_due, "audit", clock.now(), 10)
         await settle(store, row)
         clock.advance(DAY - 60)
         await store.run_maintenance({"orders": Keep(dead=DAY)})
@@ -70,7 +71,7 @@ async def test_a_discard_keeps_the_body_of_a_waiting_delivery_r10(tmp_path: Path
         await held_items.discard(store, "parked", Selection(), OperatorAction(what="discard", why="known"))
         clock.advance(8 * DAY)
         await store.run_maintenance({"orders": Keep()})
-        ((row,), _) = await store.read_due("audit", clock.now(), 10)
+        ((row,), _) = await store.read(read_due, "audit", clock.now(), 10)
         assert row.content == b"<order/>"
         await check_books(store)
 
@@ -106,7 +107,7 @@ async def test_a_second_edit_leaves_the_body_that_was_planned_with_the_first(tmp
             Progress(message=staged, deliveries=[delivery("audit")], state="unmatched", reason="no case is true")
         )
         await held_items.edit(store, stored.uid, b'{"a":2}', ACT)
-        ((row,), _) = await store.read_due("audit", NOW, 10)
+        ((row,), _) = await store.read(read_due, "audit", NOW, 10)
         assert row.content == b'{"a":1}'
 
 
@@ -117,10 +118,10 @@ async def test_an_edit_of_one_round_leaves_the_body_of_another_r13(tmp_path: Pat
         await settle(store, first, "dead", reason="bad", attempt=attempt())
         await held_items.edit(store, first.id, b"mended", ACT)
         await held_items.release(store, "dead", Selection(), ACT)
-        ((row,), _) = await store.read_due("a", NOW, 10)
+        ((row,), _) = await store.read(read_due, "a", NOW, 10)
         await settle(store, row)
         await held_items.resend(store, stored.uid, ACT)
-        ((again,), _) = await store.read_due("a", NOW, 10)
+        ((again,), _) = await store.read(read_due, "a", NOW, 10)
         await settle(store, again, "dead", reason="bad", attempt=attempt())
         await held_items.edit(store, again.id, b"mended 2", ACT)
         assert (await held_items.resend(store, first.id, ACT)).count == 1
@@ -136,7 +137,7 @@ async def test_an_outcome_does_not_close_a_message_that_waits_to_be_planned_agai
         await store.save_progress(Progress(message=staged, deliveries=[delivery("a"), delivery("b"), delivery("c")]))
         await check_books(store)
         for target in ("b", "c"):
-            ((row,), _) = await store.read_due(target, NOW, 10)
+            ((row,), _) = await store.read(read_due, target, NOW, 10)
             await settle(store, row)
         assert await state_of(store, stored.uid) == "done"
         await check_books(store)
@@ -155,10 +156,10 @@ async def test_a_row_that_is_committed_late_does_not_stand_before_an_earlier_one
         )
         late = asyncio.ensure_future(accept(store, delivery("a", order_key="K")))
         await asyncio.gather(other, job, late)
-        ((head,), _) = await store.read_due("a", NOW, 10)
+        ((head,), _) = await store.read(read_due, "a", NOW, 10)
         await settle(store, head, "dead", reason="x", attempt=attempt())
         await held_items.release(store, "dead", Selection(), ACT)
-        ((again,), _) = await store.read_due("a", NOW, 10)
+        ((again,), _) = await store.read(read_due, "a", NOW, 10)
         assert again.row == head.row
 
 
@@ -169,7 +170,7 @@ async def test_messages_in_a_batch_with_a_faulty_one_are_checked_again_r4(tmp_pa
         refused, stored = await asyncio.gather(guilty, good, return_exceptions=True)
         assert isinstance(refused, Exception)
         assert isinstance(stored, Stored), "no conflict with what was never stored"
-        rows, _ = await store.read_due("t", NOW, 10)
+        rows, _ = await store.read(read_due, "t", NOW, 10)
         assert [row.row for row in rows] == [row.row for row in stored.deliveries], "nor does it wait behind it"
         assert len(rows) == 1
 
@@ -177,7 +178,7 @@ async def test_messages_in_a_batch_with_a_faulty_one_are_checked_again_r4(tmp_pa
 async def test_a_body_that_cannot_be_removed_stops_nothing_r7(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
-        body = await store.write_body(b"x" * 100_000)
+        body = await store.bodies.write(b"x" * 100_000)
         await settle_all(store, (await accept(store, "a", body=body)).deliveries)
         real = Path.unlink
 
@@ -226,6 +227,9 @@ class Rows:
 
     def __init__(self) -> None:
         self.rows: list[StoredDelivery] = []
+
+    async def read(self, query: Any, *arguments: Any) -> Any:
+        return await getattr(self, query.__name__)(*arguments)
 
     async def read_due(self, target: str, now: float, limit: int, in_hand: Any = (), size: int | None = None) -> Any:
         return [row for row in self.rows if row.due <= now and row.row not in in_hand][:limit], False

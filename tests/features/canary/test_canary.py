@@ -18,10 +18,13 @@ from esb.admin.changes.approvals import ChangeState, NotApproved
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
+from esb.admin.store import message_queries
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import is_live_record
@@ -84,11 +87,11 @@ async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_
             ways.setdefault(customer, set()).add(ONE if ONE in body else TWO)
         assert {len(way) for way in ways.values()} == {1}
         assert set().union(*ways.values()) == {ONE, TWO}
-        kept = await bus.bus.store.messages(config_hash=trial.config.hash[:12])
+        kept = await bus.bus.store.query(message_queries.messages, config_hash=trial.config.hash[:12])
         assert len(kept) == sum(TWO in body for body in bus.targets["erp"].bodies)
         assert trial.evidence.impact.counts == {"body": 60}, "both tables plan every message"
         for uid in trial.evidence.impact.groups[0].examples:
-            assert await bus.bus.store.journey(uid) is not None
+            assert await bus.bus.store.query(read_journey, uid) is not None
 
 
 async def test_the_parts_of_a_message_stay_with_the_configuration_that_planned_it_r11(tmp_path: Path) -> None:
@@ -183,7 +186,7 @@ async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_eviden
         assert bus.bus.parts[ChangeState].files_notice.text.endswith("next.toml was promoted; mv next.toml routes.toml")
         await orders(bus, 1)
         assert TWO in bus.targets["erp"].bodies[-1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_that_is_only_compared_logs_nothing(tmp_path: Path) -> None:
@@ -261,7 +264,7 @@ async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_
         assert trial.evidence.impact.counts == {"body": 3}
         await orders(bus, 1)
         assert trial.why == "output differs > 3%: 4 of 4 messages have a different result"
-        assert len(await bus.bus.store.messages(config_hash=trial.config.hash)) == 4
+        assert len(await bus.bus.store.query(message_queries.messages, config_hash=trial.config.hash)) == 4
     async with started(tmp_path, clock) as bus:
         assert bus.bus.canary.trial is not None
         assert (bus.bus.canary.trial.state, bus.bus.canary.trial.why) == ("undone", trial.why)

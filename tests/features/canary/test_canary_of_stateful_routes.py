@@ -14,6 +14,7 @@ import pytest
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.features.canary import canary_control as canary
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
@@ -142,7 +143,7 @@ async def test_the_messages_of_one_group_are_planned_by_one_configuration_r11() 
         for body in bodies(bus):
             assert [line["by"] for line in body["lines"]] == [body["by"]] * 3
         assert {body["by"] for body in bodies(bus)} == {"ONE", "TWO"}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_gathered_message_is_compared_as_it_went_out() -> None:
@@ -164,4 +165,4 @@ async def test_a_step_that_only_the_tried_configuration_has_keeps_its_state_unti
         await bus.bus.canary.trial.undo(OperatorAction(what="canary undo", why="in a test"))
         await bus.advance(10)
         assert [len(body["lines"]) for body in bodies(bus)] == [3, 3, 2], "the running configuration has no such step"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced

@@ -21,6 +21,8 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load, load_with_problems
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.canary import canary_control
 from esb.features.counters import numbers
 from esb.features.counters.endpoints import set_counter
@@ -47,7 +49,7 @@ async def test_each_pair_of_partners_counts_from_1_in_heads_and_feet() -> None:
         assert await counters(bus) == {
             PAIR: 2, f"{PAIR}/groups": 2, "x12/ZZ:MILL/ZZ:OTHER": 1, "x12/ZZ:MILL/ZZ:OTHER/groups": 1,
         }  # fmt: skip
-        (note,) = [row.note for row in await bus.bus.store.with_reader(lambda reader: reader.deliveries())][2:]
+        (note,) = [row.note for row in await bus.bus.store.query(list_deliveries)][2:]
         assert note == f"numbers: {PAIR} 2, {PAIR}/groups 2"
 
 
@@ -257,7 +259,7 @@ async def test_a_reply_without_its_numbers_is_refused() -> None:
     text = shipping(do=do).replace('{ memory = "out" }', "{ route = true }")
     async with open_harness(text) as bus:
         (uid,) = await ship(bus)
-        status = await bus.bus.store.message_state(uid)
+        status = await bus.bus.store.read(message_state, uid)
         assert (status.state, "has no control number" in status.reason) == ("quarantined", True)
 
 
@@ -320,7 +322,7 @@ async def test_a_step_that_keeps_the_places_of_the_numbers_goes_on(steps: str, t
 async def test_a_copy_without_numbers_is_logged_once_and_noted_each_time(caplog: pytest.LogCaptureFixture) -> None:
     async with open_harness(shipping(do=after_write('{ tap = "archive" }'), more=ARCHIVE)) as bus:
         await ship(bus, shipment(), shipment())
-        rows = await bus.bus.store.with_reader(lambda reader: reader.deliveries())
+        rows = await bus.bus.store.query(list_deliveries)
     assert [row.note for row in rows if row.target == "archive"] == ["a copy: UNCOUNTED in place of its numbers"] * 2
     assert caplog.text.count("archive gets copies with UNCOUNTED") == 1
 

@@ -16,13 +16,14 @@ from support.encryption import NEW_KEY, OLD_KEY, cipher_of
 from support.store_builders import accept, attempt, check_books, delivery, opened, rows_of, settle
 from support.waiting import until
 
-from esb.admin.store import dead_letter_queries, message_keys, message_search
+from esb.admin.store import dead_letter_queries, message_keys, message_queries, message_search
 from esb.admin.store.message_search import KeyMatch, KeyStart, Search
 from esb.engine.staged.store import aggregates
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.sealing import cipher_of as cipher_of_connection
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.store import Store
@@ -157,7 +158,7 @@ async def test_keys_lines_and_groups_hold_in_the_middle_of_a_conversion(
         late = cluster_keys.ClusterKey("once:orders:Jane", "Jane-once", "second", b"p" * 32, 2e9)
         assert (await store.write(lambda tx: cluster_keys.claim_keys(tx, [late])))[0].node == "first"
         for n in range(11):
-            assert len(await store.with_reader(lambda reader, n=n: reader.messages(key=f"customer=Jane-{n}"))) == 1
+            assert len(await store.query(message_queries.messages, key=f"customer=Jane-{n}")) == 1
         await store.conversion.run_once()
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:
         assert [(await order(store, n)).duplicate for n in range(11)] == [True] * 11
@@ -258,7 +259,7 @@ async def test_a_store_of_an_earlier_release_is_migrated_and_encrypted(
         db.executescript(_OLD_ROWS)
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:
         await store.conversion.run_once()
-        journey = await store.with_reader(lambda reader: reader.journey(reader.messages(key="Jane-1")[0].uid))
+        journey = await store.query(read_journey, (await store.query(message_queries.messages, key="Jane-1"))[0].uid)
         assert (journey.body, journey.message.reason) == (b"Jane-body", "Jane is unknown")
         assert list(readable(tmp_path)) == []
 

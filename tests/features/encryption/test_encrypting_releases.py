@@ -8,8 +8,11 @@ import pytest
 from support.encryption import OLD_KEY, cipher_of
 from support.releases import RELEASE_ARCHIVES, unpack_stores
 
+from esb.admin.store import message_queries
 from esb.clock import SystemClock
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.opening import open_store
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.store import Store
 
 VALUE = 'ä€😀 \\"q\\" <b>'.encode()
@@ -18,7 +21,9 @@ VALUE = 'ä€😀 \\"q\\" <b>'.encode()
 
 async def contents(store: Store) -> tuple[object, ...]:
     numbers = await store.read(lambda db: db.execute("SELECT id FROM body").fetchall())
-    journeys = [await store.journey(item.uid) for item in await store.messages(limit=10_000)]
+    journeys = [
+        await store.query(read_journey, item.uid) for item in await store.query(message_queries.messages, limit=10_000)
+    ]
     return journeys, [await store.read_body(number) for (number,) in numbers]
 
 
@@ -37,6 +42,6 @@ async def test_a_store_of_an_earlier_release_is_encrypted_and_keeps_all(tmp_path
         async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher_of(OLD_KEY)) as store:
             await store.conversion.run_once()
             assert await contents(store) == before
-            assert (await store.check_accounting()).balanced
+            assert (await store.query(check_accounting_now)).balanced
     assert files_with_value(tmp_path) == []
     assert {path.suffix for path in tmp_path.glob("**/bodies/*")} == {".enc"}

@@ -16,6 +16,7 @@ from support.waiting import until
 from esb.config.loader import load
 from esb.engine.staged.store import aggregates
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
 from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown
@@ -89,7 +90,7 @@ async def test_a_reader_from_before_opens_values_of_the_new_key(tmp_path: Path) 
         with open_reader(tmp_path) as reader:
             await store.rotation.use_keys(BOTH.keys)
             stored = await accept(store, "erp", data=b"Jane")
-            assert reader.journey(stored.uid).body == b"Jane"
+            assert reader.query(read_journey, stored.uid).body == b"Jane"
 
 
 async def test_a_reader_of_another_process_fails_when_it_may_have_met_a_key_that_it_lacks(

@@ -8,6 +8,7 @@ import pytest
 from support.subject_bus import call, files_with, open_subject_bus, send, small
 
 from esb import Receipt, Rejected, Reply, Unavailable
+from esb.engine.store.journeys import read_journey
 
 ANN, BOB = "Qzann7", "Qzbob7"
 SUBJECT, OTHER = f"customer={ANN}-id", f"customer={BOB}-id"
@@ -58,10 +59,10 @@ async def test_a_member_under_a_hold_keeps_its_records(tmp_path):
         await send_pair(bus, fail, repeat_mails)
         await call(bus, "hold", subject=OTHER, name="case-1", reason="lawsuit")
         (before,) = (await call(bus, "export", subject=OTHER))["exported"]
-        journey = await bus.bus.store.journey(before["id"])
+        journey = await bus.bus.store.query(read_journey, before["id"])
         assert "responses to batches" in places(await call(bus, "erase", subject=SUBJECT))
         assert (await call(bus, "export", subject=OTHER))["exported"] == [before]
-        assert await bus.bus.store.journey(before["id"]) == journey
+        assert await bus.bus.store.query(read_journey, before["id"]) == journey
 
 
 async def test_a_batch_with_results_by_place_is_repeated_with_all_its_members(tmp_path):
@@ -78,6 +79,6 @@ async def test_a_member_does_not_store_the_response_about_another_route(tmp_path
         uid = await send(bus, ANN, ok=True)
         await bus.send("pay", json.dumps({"ok": True, "mail": BOB}))
         await bus.advance(60)
-        (delivery,) = (await bus.bus.store.journey(uid)).deliveries
+        (delivery,) = (await bus.bus.store.query(read_journey, uid)).deliveries
         assert (delivery.state, len(delivery.attempt_rows)) == ("delivered", 1)
         assert BOB not in repr(delivery)

@@ -18,6 +18,9 @@ from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.admin.store import dead_letters, journal_check, message_queries
 from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.sqlite import purge
 from esb.features.caller_limits.caller_counts import CallerCounts
 from esb.testing.harness import Harness
@@ -64,7 +67,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         assert (receipt["counts"]["waiting"], receipt["not_purged"]) == (0, [])
         assert receipt["targets"] == found["targets"]
         assert {"backups", "logs", "target takes"} <= {place["name"] for place in receipt["not_reached"]}
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
         assert outcomes(await export(bus, BOB)) == outcomes(others)
         assert (await call(bus, "find", subject=SUBJECT))["items"] == []
         (record,) = await store.query(message_queries.actions, what="erase")
@@ -80,7 +83,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         assert ANN not in repr(later)
         assert sum(BOB.encode() in body for body in bus.targets["plain"].bodies) == 4  # delayed, 2 groups, sequence
         assert len(bus.targets["down"].taken) == 1
-        assert (await store.check_accounting()).balanced
+        assert (await store.query(check_accounting_now)).balanced
         assert files_with(tmp_path / "var", ANN) == []
 
 
@@ -102,7 +105,7 @@ async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
             assert bool(files_with(tmp_path / name / "var", "Qzcat7")) == (name == "plain")
             assert BOB in json.dumps(await export(bus, BOB))
             await bus.advance(2 * 3600)
-            assert (await bus.bus.store.check_accounting()).balanced
+            assert (await bus.bus.store.query(check_accounting_now)).balanced
     assert receipts[0]["counts"] == receipts[1]["counts"]
     assert receipts[0]["targets"] == receipts[1]["targets"]
 
@@ -135,18 +138,18 @@ async def test_a_delivery_that_a_lane_has_in_memory_is_dropped_and_not_sent(tmp_
 
         async def has_sent() -> bool:
             bus.clock.advance(3600)
-            return (await bus.bus.store.message_state(uids[2])).state == "done"
+            return (await bus.bus.store.read(message_state, uids[2])).state == "done"
 
         await until(has_sent)
         await bus.settled()
         await bus.bus.maintenance.run_once()
         assert ANN not in repr(bus.targets["erp"].received)
         assert receipt["targets"] == [{"target": "erp", "received": 0, "dropped": 1, "queued": 0}]
-        journey = await bus.bus.store.journey(uids[1])
+        journey = await bus.bus.store.query(read_journey, uids[1])
         assert [(row.state, row.reason) for row in (journey.message, *journey.deliveries)] == [
             ("dropped", "erased")
         ] * 2
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
         assert bus.bus.store.erased_deliveries == set()
 
 
@@ -166,9 +169,9 @@ async def test_an_attempt_that_is_under_way_is_named_and_its_response_is_not_sto
         await bus.settled()
         assert receipt["targets"][0]["queued"] == 1
         assert receipt["not_reached"][0]["name"] == "target erp"
-        assert (await bus.bus.store.journey(uid)).deliveries[0].note == "may have been sent"
+        assert (await bus.bus.store.query(read_journey, uid)).deliveries[0].note == "may have been sent"
         assert files_with(tmp_path / "var", ANN) == []
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize(
@@ -203,7 +206,7 @@ async def test_an_unreadable_message_that_names_the_value_is_erased_when_it_is_d
         await bus.send("orders", f'{{"customer": "X{ANN[1:]}-id7", ')
         (item,) = (await call(bus, "erase", subject=SUBJECT))["items"]
         assert (item["id"], item["stays"]) == (uid, "it is held: release or discard it")
-        row = (await bus.bus.store.journey(uid)).message.row
+        row = (await bus.bus.store.query(read_journey, uid)).message.row
         await bus.bus.store.write(lambda it: dead_letters.discard_messages(it, [row], OperatorAction(what="discard")))
         await finish(bus)
         assert files_with(tmp_path / "var", ANN) == []
@@ -302,5 +305,5 @@ async def test_an_erasure_amid_splits_and_groups_loses_no_row_of_another_person(
         await finish(bus)
         rows = [row for body in bus.targets["erp"].bodies for row in json.loads(body) if BOB in row]
         assert len(rows) == len(set(rows)) == 3 * 620
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
         assert files_with(tmp_path / "var", ANN) == []

@@ -13,6 +13,8 @@ from esb.admin.request_parsing import BadRequest, NotFound, UnknownName
 from esb.admin.store import message_queries
 from esb.config.loader import load
 from esb.config.tools.diff import compare_configs
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import Conflict
 from esb.features.erasure.erasures import FINISH_INTERVAL_S, LIST_INTERVAL_S
 from esb.features.erasure.store.erasure import OnHold
@@ -50,7 +52,7 @@ async def wait(bus: Harness, seconds: float) -> None:
 
 
 async def has_body(bus: Harness, uid: str) -> bool:
-    journey = await bus.bus.store.journey(uid)
+    journey = await bus.bus.store.query(read_journey, uid)
     return journey is not None and journey.body_id is not None
 
 
@@ -71,8 +73,8 @@ async def test_retention_deletes_nothing_under_a_hold_until_its_release(tmp_path
 
         await call(bus, "release", name="case-1", reason="closed")
         await wait(bus, 1)
-        assert [await bus.bus.store.journey(uid) for uid in held] == [None] * 3
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert [await bus.bus.store.query(read_journey, uid) for uid in held] == [None] * 3
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_is_not_pruned_before_the_holds_have_looked_at_it(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from support.subject_bus import BEGIN, KEYS, READ, call, files_with, finish, ope
 from support.waiting import until
 
 from esb import Delivery, MaybeSent, Reply
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"
@@ -27,7 +28,7 @@ async def erase(bus: Harness) -> list[str]:
 async def assert_erased(bus: Harness) -> None:
     await finish(bus)
     assert files_with(bus.bus.store.folder, ANN) == []
-    assert (await bus.bus.store.check_accounting()).balanced
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 @pytest.mark.parametrize("is_under_way", [False, True])

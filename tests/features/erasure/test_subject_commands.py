@@ -21,6 +21,7 @@ from support.waiting import block_until, until
 from esb import Reply
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.store import message_queries
 from esb.features.erasure import hold_comparison
 
 ANN, BOB = "Qzann7", "Qzbob7"
@@ -131,7 +132,7 @@ async def test_only_an_admin_may_ask_and_an_export_needs_the_right_to_see_payloa
             200,
             200,
         ]
-        actions = await bus.bus.store.with_reader(lambda reader: reader.actions())
+        actions = await bus.bus.store.query(message_queries.actions)
         assert [item.actor for item in actions if item.what == "erase"] == ["adam"]
         assert ANN not in repr(actions)
 

@@ -16,7 +16,7 @@ from support.users import PASSWORD, USERS, bearer
 
 from esb import Incoming
 from esb.admin.messages import search
-from esb.admin.store import message_search
+from esb.admin.store import message_queries, message_search
 from esb.features.page import message
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -142,7 +142,7 @@ async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(br
         await tab.get_by_role("button", name="Try it").click()
         await expect(tab.locator("#result")).to_contain_text("dropped a test order")
         await expect(tab.locator("#steps")).to_contain_text("5001")
-        assert len(await bus.harness.bus.store.messages()) == 5
+        assert len(await bus.harness.bus.store.query(message_queries.messages)) == 5
 
 
 @pytest.mark.slow

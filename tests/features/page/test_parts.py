@@ -14,6 +14,7 @@ from support.page_bus import PageBus, open_page_bus
 from support.plant import FILES, PLANT, SECRET, change_file, send_orders
 from support.users import USERS, bearer, user_section
 
+from esb.admin.store import message_queries
 from esb.config.sections.config_files import ConfigFiles
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.page.audit import PAGE_ROWS, fold_repeats
@@ -207,7 +208,7 @@ async def test_an_earlier_configuration_is_loaded_once_for_its_pages(
 ) -> None:
     async with open_page_bus(tmp_path, PLANT, FILES) as bus:
         await send_orders(bus.harness, 1, total=987)
-        [message], before = await bus.harness.bus.store.messages(), bus.harness.bus.config.hash
+        [message], before = await bus.harness.bus.store.query(message_queries.messages), bus.harness.bus.config.hash
         change_file(tmp_path, '"body.total"', '"body.total * 2"')
         await post(bus, "/ui/config/apply", plan=json.loads(await bus.text("/plan"))["hash"])
         paths = (f"/ui/messages/{message.uid}", f"/ui/config/rollback/{before}", "/ui/config/plan")

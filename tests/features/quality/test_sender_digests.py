@@ -13,6 +13,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError, EsbError
 from esb.features.quality.endpoints import score_routes
 from esb.plugin.interfaces import Incoming
@@ -85,7 +86,7 @@ async def test_a_digest_names_each_quarantined_message_of_its_sender_once_and_no
         await bus.send("orders", "{}")
         clock.advance(HOUR)
         assert [digest["count"] for digest in await received_digests(bus)] == [1]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:

@@ -20,6 +20,7 @@ from esb.admin.held.dead_letter_commands import discard_held, edit_held, list_he
 from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.operation.pauses import pause
+from esb.admin.store import message_queries
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -87,7 +88,7 @@ async def replay_times(operator: Operator, count: int, **more: Any) -> list[floa
     await operator.refuse(count)
     await operator.start(**more)
     assert (await operator.end())["succeeded"] == count
-    actions = await operator.harness.bus.store.with_reader(lambda reader: reader.actions())
+    actions = await operator.harness.bus.store.query(message_queries.actions)
     return sorted(row.at for row in actions if row.what == "replay")
 
 

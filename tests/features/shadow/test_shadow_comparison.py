@@ -15,6 +15,8 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import UnknownName
 from esb.admin.store_access import writable_access
 from esb.config.loader import load, load_with_problems
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.shadow import endpoints as comparing
 from esb.features.shadow import shadow_answers
 from esb.features.shadow.shadow_answers import Difference
@@ -84,7 +86,7 @@ async def test_both_targets_are_asked_and_differences_are_grouped_by_field() -> 
         assert [len(bus.targets[name].taken) for name in ("old", "new")] == [5, 5]
         example = next(item for item in await found(bus) if item.what == "total")
         assert example.example == "total: 200, was 2"
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_failing_new_target_does_not_affect_the_message_and_has_its_own_retries() -> None:
@@ -92,13 +94,13 @@ async def test_a_failing_new_target_does_not_affect_the_message_and_has_its_own_
         bus.targets["new"].answer("down", "down", "422", "timeout")
         sent = await bus.send("r", '{"id": 1}')
         await bus.settled()
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert state.state == "done"
         await bus.advance(60)
         assert await count_differences(bus) == {"dead, was delivered": 1}
         assert [item.id for item in bus.targets["old"].received] == [f"{sent.id}.erp"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_that_the_old_target_refuses_goes_to_no_other_and_is_compared_too() -> None:
@@ -118,7 +120,7 @@ async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_wait
         bus.targets["new"].answer(*["down"] * 99)
         sent = await bus.send("r", '{"id": 1}')
         await bus.advance(600)
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert (state.state, len(bus.targets["old"].received)) == ("dead", 3)
         assert await bus.bus.store.query(shadow_answers.count_waiting) == {"erp": 1}
@@ -227,4 +229,4 @@ async def test_the_request_of_a_step_is_compared_too_and_the_old_target_answers_
         assert await count_differences(bus) == {"alike": 2, "total": 1}, "the second answer was remembered"
         assert [json.loads(body)["price"] for body in bus.targets["out"].bodies] == [{"total": 1}] * 2
         assert await bus.bus.store.query(shadow_answers.count_waiting) == {}
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced

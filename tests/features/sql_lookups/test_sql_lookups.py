@@ -17,6 +17,7 @@ from esb.config.loader import load, load_with_problems
 from esb.config.locations import decode_companion_files
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox import engine_queries
 from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
 from esb.plugin.registry import load_plugins
 
@@ -109,7 +110,7 @@ async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(fol
         sells(folder, ("A-1", "Bolt M4", 2))
         await until(lambda: bus.config.hash != before)
         assert (await made_of(folder, "A-1", 2))["name"] == "Bolt M4"
-        kept = await bus.store.definition(before)
+        kept = await bus.store.read(engine_queries.definition, before)
         assert kept is not None
         assert b'"Bolt","1.5"' in decode_companion_files(kept)["lookups/products.sql.csv"]
 

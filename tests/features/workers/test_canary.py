@@ -12,6 +12,7 @@ from support.waiting import until
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import promote, promote_proven
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.store import message_queries
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
@@ -95,7 +96,7 @@ async def test_a_message_that_goes_to_another_worker_by_its_once_key_is_compared
     async with worker(tmp_path, 1, erp) as one, worker(tmp_path, 2, erp) as two:
         await send(one, *range(5))
         await until(lambda: len(erp.bodies) == 5 and trial(one).idle and trial(two).idle)
-        assert await two.store.messages(), "some were passed on"
+        assert await two.store.query(message_queries.messages), "some were passed on"
         assert trial(one).evidence.compared + trial(two).evidence.compared == 5
 
 

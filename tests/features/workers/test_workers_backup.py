@@ -56,7 +56,7 @@ async def test_all_stores_are_copied_as_they_are_while_none_is_written_r27(tmp_p
 async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_generation_r29(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await crew(stack, tmp_path / "var")
-        await accept(one, "erp", body=await one.write_body(LARGE))
+        await accept(one, "erp", body=await one.bodies.write(LARGE))
         for _ in range(2):
             await accept(two, "erp")
         (tmp_path / "var" / "leases").mkdir()
@@ -81,7 +81,7 @@ async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_g
 async def test_a_body_that_is_deleted_during_a_backup_stays_until_the_copy_is_whole_r7(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         (one,) = await crew(stack, tmp_path / "var", 1)
-        kept = await one.write_body(LARGE)
+        kept = await one.bodies.write(LARGE)
         name = str(kept.file)
         with one.bodies.locked():
             one.bodies.remove([name])

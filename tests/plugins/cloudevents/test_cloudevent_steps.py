@@ -18,6 +18,7 @@ from esb_plugins.cloudevents.event import Event
 from esb_plugins.cloudevents.json_format import decode_event, encode_event
 
 from esb import ConfigError, Conflict, Delivery, MessageError, Rejected
+from esb.admin.store import message_queries
 from esb.testing.harness import Harness, open_harness
 
 FORMAT = JSONFormat()
@@ -51,7 +52,7 @@ async def sent(bus: Harness) -> list[Any]:
 
 async def reasons(bus: Harness) -> str:
     await bus.settled()
-    return " ".join(row.reason for row in await bus.bus.store.messages(limit=100))
+    return " ".join(row.reason for row in await bus.bus.store.query(message_queries.messages, limit=100))
 
 
 def as_received(binding: Any, mode: str, event: CloudEvent) -> tuple[bytes, dict[str, Any]]:

@@ -6,6 +6,8 @@ from pathlib import Path
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
 
@@ -35,7 +37,7 @@ async def test_a_delayed_message_waits_and_its_age_counts_from_when_it_is_due() 
         bus.targets["a"].answer("down")
         await bus.advance(10)
         assert [item.answer for item in bus.targets["a"].received] == ["Unavailable", "ok"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_delayed_message_is_sent_at_its_time_though_the_bus_was_away_meanwhile(tmp_path: Path) -> None:
@@ -51,7 +53,7 @@ async def test_a_delayed_message_is_sent_at_its_time_though_the_bus_was_away_mea
         assert bus.targets["a"].received == []
         await bus.advance(1)
         assert bus.targets["a"].bodies == [b"{}"]
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_only_what_the_condition_names_expires() -> None:
@@ -64,6 +66,6 @@ async def test_only_what_the_condition_names_expires() -> None:
         await bus.bus.pauses.resume("target", "a", by="test")
         await bus.advance(600)
         assert len(bus.targets["a"].taken) == 1
-        journeys = [await bus.bus.store.journey(item.id) for item in sent]
+        journeys = [await bus.bus.store.query(read_journey, item.id) for item in sent]
         states = [made.state for journey in journeys if journey is not None for made in journey.handed]
         assert states == ["expired", "done"]

@@ -26,6 +26,7 @@ from esb import MessageError, Rejected
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import list_held
 from esb.admin.messages.message_view import show_message
+from esb.admin.store import message_queries
 from esb.features.alerts.figures import read_certificates
 from esb.features.replay.endpoints import preview_replay
 from esb.testing.harness import Harness, open_harness, write_config
@@ -85,7 +86,7 @@ async def outcome(bus: Harness, body: bytes) -> list[bytes] | str:
     bus.targets["out"].received.clear()
     accepted = await bus.send("files", body, can_reject=False)
     await bus.settled()
-    (row,) = (row for row in await bus.bus.store.messages(limit=1000) if row.uid == accepted.id)
+    (row,) = (row for row in await bus.bus.store.query(message_queries.messages, limit=1000) if row.uid == accepted.id)
     return list(bus.targets["out"].bodies) or f"{row.state} {row.reason}"
 
 
@@ -178,7 +179,7 @@ async def test_the_keys_of_a_route_see_the_content(peer) -> None:
         peer, f'{DECRYPT}, {{ read = "json" }}, {{ write = "json" }}', more='keys = { id = "{body.id}" }'
     ) as bus:
         assert await outcome(bus, peer.wrap(b'{"id":7}')) == [b'{"id":7}']
-        assert len(await bus.bus.store.messages(key="7")) == 1
+        assert len(await bus.bus.store.query(message_queries.messages, key="7")) == 1
 
 
 async def test_rejected_rows_are_not_written_unencrypted_beside_their_file(peer: GnuPG, tmp_path: Path) -> None:

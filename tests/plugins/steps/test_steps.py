@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError, Invalid
 from esb.testing.harness import open_harness
 
@@ -35,7 +37,7 @@ async def fate(text: str, body: str, files: dict[str, str] | None = None) -> tup
     async with open_harness(text, files=files) as bus:
         accepted = await bus.send("r", body)
         await bus.settled()
-        state = await bus.bus.store.message_state(accepted.id)
+        state = await bus.bus.store.read(message_state, accepted.id)
         assert state is not None
         return state.state, state.reason
 
@@ -217,7 +219,7 @@ async def test_a_stylesheet_that_gives_up_and_a_body_that_is_no_xml_have_codes_o
             ("<!DOCTYPE a [<!ENTITY b 'c'>]><Order/>", "M216"),
         ):
             accepted = await bus.send("r", body)
-            journey = await bus.bus.store.journey(accepted.id)
+            journey = await bus.bus.store.query(read_journey, accepted.id)
             assert journey is not None
             assert journey.message.state == "quarantined"
             assert code.encode() in journey.trace, body

@@ -13,6 +13,9 @@ from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
 from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.journeys import list_deliveries, read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Invalid
 from esb.message.masking import Mask
 from esb.plugin.interfaces import Reply
@@ -35,7 +38,7 @@ def config_text(*steps: str, more: str = "", lab: str = "") -> str:
 
 
 async def books(bus: Harness, name: str) -> Mapping[str, int]:
-    account = await bus.bus.store.check_accounting()
+    account = await bus.bus.store.query(check_accounting_now)
     assert account.balanced
     return next(sums.entries for sums in account.sums if sums.name == name)
 
@@ -45,7 +48,7 @@ async def test_a_copy_that_fails_keeps_nothing_open_and_is_counted_by_itself_r19
         bus.targets["lab"].answer("422")
         sent = await bus.send("r", '{"id": 7}')
         await bus.settled()
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert (state.state, len(bus.targets["erp"].taken)) == ("done", 1)
         counted = await books(bus, "r")
@@ -59,7 +62,7 @@ async def test_a_copy_shows_the_message_as_it_is_there_also_of_one_that_fails_la
     async with open_harness(config_text(late)) as bus:
         sent = await bus.send("r", '{"id": 7}')
         await bus.settled()
-        state = await bus.bus.store.message_state(sent.id)
+        state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert (state.state, [json.loads(body) for body in bus.targets["lab"].bodies]) == (
             "quarantined",
@@ -81,7 +84,7 @@ async def test_a_copy_that_cannot_be_made_is_noted_and_the_message_goes_on() -> 
         sent = await bus.send("r", '{"no": "id"}')
         await bus.settled()
         assert (len(bus.targets["erp"].taken), bus.targets["lab"].received) == (1, [])
-        journey = await bus.bus.store.journey(sent.id)
+        journey = await bus.bus.store.query(read_journey, sent.id)
         assert journey is not None
         assert b"no copy for lab" in journey.trace
 
@@ -137,7 +140,7 @@ async def test_a_copy_is_not_routed_again() -> None:
         bus.targets["lab"].answer("422")
         await bus.send("r", '{"id": 7}')
         await bus.settled()
-        (dead,) = await bus.bus.store.with_reader(lambda reader: reader.deliveries(state="dead"))
+        (dead,) = await bus.bus.store.query(list_deliveries, state="dead")
         watchdog = Watchdog(2.0)
         with watchdog.watching():
             async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, watchdog) as rerun:
@@ -155,7 +158,7 @@ async def test_a_message_that_waited_for_an_answer_leaves_a_copy_before_and_one_
         await bus.settled()
         assert [json.loads(body) for body in bus.targets["lab"].bodies] == [{"id": 7}, {"id": 7, "left": 3}]
         assert len(bus.targets["erp"].taken) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_message_that_is_released_leaves_no_second_copy() -> None:
@@ -166,4 +169,4 @@ async def test_a_message_that_is_released_leaves_no_second_copy() -> None:
         bus.bus.outbound.wake()
         await bus.settled()
         assert len(bus.targets["lab"].received) == 1
-        assert (await bus.bus.store.check_accounting()).balanced
+        assert (await bus.bus.store.query(check_accounting_now)).balanced

@@ -16,6 +16,7 @@ from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import be_slow, hang, until
 
 from esb import Delivery, Reply
+from esb.engine.store.journeys import read_journey
 from esb.errors import StoreError
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.testing.harness import Double
@@ -70,7 +71,7 @@ async def test_failed_attempts_and_dead_letters_are_stored_at_the_origin_r23(bro
         dead = [await one.send("{}"), await two.send("{}")]
         await settled(one, dead[0].id, "dead")
         await settled(two, dead[1].id, "dead")
-        journey = await one.bus.store.journey(dead[0].id)
+        journey = await one.bus.store.query(read_journey, dead[0].id)
         assert journey is not None
         kept = journey.deliveries[0]
         assert kept.state == "dead"
@@ -203,7 +204,7 @@ async def test_a_once_key_holds_for_the_group_and_its_repeat_at_another_node_is_
         for item in again:
             await settled(two, item.id, "dropped")
         assert len(one.targets["erp"].taken) == 50
-        journey = await two.bus.store.journey(again[0].id)
+        journey = await two.bus.store.query(read_journey, again[0].id)
         assert journey is not None
         assert journey.message.reason.startswith("duplicate: node ")
         await settled(one, (await one.send('{"id": "c", "total": 4}')).id)

@@ -15,6 +15,7 @@ from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.store.journal_chain import OperatorAction
@@ -28,7 +29,7 @@ CUT_OFF, CORRECTED = 'id,n\n1,5\n2,6\n"3,7\n', "id,n\n1,5\n2,6\n3,7\n"
 
 async def has_states(at: Node, *states: str) -> None:
     async def has_them() -> bool:
-        return sorted(row.state for row in await at.bus.store.messages()) == [*states, "split"]
+        return sorted(row.state for row in await at.bus.store.query(message_queries.messages)) == [*states, "split"]
 
     await until(has_them)
 
@@ -73,7 +74,7 @@ async def both(broker: Rabbit, tmp_path: Path) -> AsyncIterator[tuple[Node, Node
 
 async def settle(at: Node) -> None:
     async def is_settled() -> bool:
-        return all(row.state != "open" for row in await at.bus.store.messages())
+        return all(row.state != "open" for row in await at.bus.store.query(message_queries.messages))
 
     await until(is_settled)
     assert await at.balanced()

@@ -14,6 +14,7 @@ from support.waiting import until
 from esb import Reply
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
+from esb.admin.store import message_queries
 
 CONFIG = BEGIN + '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = {{ memory = "nodes" }}\nto = ["erp"]\n'
 
@@ -30,7 +31,7 @@ async def test_the_accepting_node_shows_what_any_node_has_sent(broker: Rabbit, t
 
         async def both_have_sent() -> bool:
             await one.send('{"n": 1}')
-            for message in await one.bus.store.messages(state="done"):
+            for message in await one.bus.store.query(message_queries.messages, state="done"):
                 sent = (await show_message(control, {"id": message.uid}))["deliveries"][0]["sent"]
                 seen.add((sent["body"]["text"], sent["status"], sent["answer"]["text"]))
             return len(seen) > 1

@@ -27,7 +27,7 @@ async def test_another_node_withholds_payloads_and_records_the_user_as_actor(bro
         TestClient(TestServer(AdminApi(one.bus, Metrics(), hosts=frozenset({"127.0.0.1"})).build_application())) as web,
     ):
         await two.send('{"bird": "Wren"}')
-        (message,) = await two.bus.store.messages()
+        (message,) = await two.bus.store.query(message_queries.messages)
 
         async def read(user: str) -> str:
             return await (await web.get(f"/messages/{message.uid}?body=1", headers=bearer(user))).text()

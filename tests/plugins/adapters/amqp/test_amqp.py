@@ -14,6 +14,7 @@ from support.waiting import until
 
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.config.loader import load
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
@@ -123,7 +124,7 @@ async def test_a_broker_that_dies_in_between_loses_nothing(queue: str, tmp_path:
             await until(done, seconds=120)
             wanted = {f"m{n}".encode() for n in range(100)} | {f"n{n}".encode() for n in range(100)}
             await until(lambda: set(doubles["erp"].bodies) == wanted)
-            assert (await bus.store.check_accounting()).balanced
+            assert (await bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_delivery_is_persistent_confirmed_and_has_its_id(broker: Rabbit, queue: str, tmp_path: Path) -> None:

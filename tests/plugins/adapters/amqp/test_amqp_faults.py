@@ -15,6 +15,8 @@ from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import until
 
 from esb.engine.bus import Bus
+from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.interfaces import Incoming
 
 pytestmark = pytest.mark.slow
@@ -70,7 +72,7 @@ async def test_a_stop_acknowledges_what_was_stored(broker: Rabbit, queue: str, t
     assert stops > 1, "it was stopped under way"
     async with running(tmp_path, source(broker, queue)) as (bus, doubles):
         await until(lambda: len({*bodies, *doubles["erp"].bodies}) == 2000)
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
     assert sorted([*bodies, *doubles["erp"].bodies]) == sorted(b"%d" % n for n in range(2000))
 
 
@@ -145,7 +147,7 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, que
             wanted = {b"%d.%d" % (frame, n) for frame in range(1, 25) for n in range(3)}
             await until(lambda: set(doubles["erp"].bodies) == wanted, seconds=60)
             assert len(doubles["erp"].taken) == len(wanted), "the message id makes a repeat known (R2)"
-            assert (await bus.store.check_accounting()).balanced
+            assert (await bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
@@ -185,7 +187,7 @@ async def test_a_publish_without_a_confirm_in_time_is_unknown_and_goes_out_again
             proxy.deaf = False
             proxy.cut()
             await ended(bus, sent)
-            journey = await bus.store.journey(sent)
+            journey = await bus.store.query(read_journey, sent)
             assert journey is not None
             assert journey.deliveries[0].attempt_rows[0].kind == "unknown"
     async with channel(broker) as made:

@@ -11,6 +11,7 @@ from support.servers.tls_rabbit import PASSWORD, QUOTED, Guarded
 from support.waiting import until
 
 from esb.engine.bus import Bus
+from esb.engine.store.journeys import read_journey
 from esb.plugin.interfaces import Incoming
 
 
@@ -88,7 +89,7 @@ async def test_a_wrong_password_is_reported_without_its_value_and_a_new_one_coun
             return "D480" in await codes(bus, sent)
 
         await until(refused)
-        journey = await bus.store.journey(sent)
+        journey = await bus.store.query(read_journey, sent)
         output = caplog.text + str(journey) + str([item.reason for item in bus.services.healths.values()])
         assert "wrong-word" not in output
         assert "refused" in output

@@ -21,10 +21,12 @@ from support.fault_proxy import Proxy
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.admin.store import message_queries
 from esb.engine.bus import Bus
 from esb.engine.ingress import send_first
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.store import unsaved_messages
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.store import Store
 from esb.errors import Busy
 from esb.plugin.interfaces import Incoming
@@ -85,7 +87,7 @@ async def test_each_of_the_deliveries_that_go_out_together_has_its_own_outcome(
             return await deliveries(bus) == [outcomes[key] for key in keys]
 
         await until(all_tried)
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
     assert max(groups) == 8, "four workers share the concurrency"
     found = await received(broker, queue)
     assert sorted(number for number, _ in found) == [number for number, key in enumerate(keys) if key == queue]
@@ -243,7 +245,7 @@ async def test_a_batch_that_was_planned_ahead_is_left_to_the_queue_when_the_conn
             for write, commit in batch.held:
                 commit.set_result(await write())
             await until(lambda: bus.services.healths["route.in"].state == "down")
-            assert len(await bus.store.messages()) == len(batch.held)
+            assert len(await bus.store.query(message_queries.messages)) == len(batch.held)
             proxy.refuse(False)
             assert await stored_bodies(bus) == BODIES
 
@@ -278,5 +280,5 @@ async def test_messages_that_are_sent_first_outlive_a_cut_before_their_acknowled
             await publish(broker, queue, *(aio_pika.Message(body, message_id=body.decode()) for body in BODIES))
             await until(is_done)
             assert len({(item.id, item.body) for item in erp.taken}) == len(BODIES)
-            assert len(await bus.store.messages(limit=100)) < len(BODIES)
-            assert (await bus.store.check_accounting()).balanced
+            assert len(await bus.store.query(message_queries.messages, limit=100)) < len(BODIES)
+            assert (await bus.store.query(check_accounting_now)).balanced

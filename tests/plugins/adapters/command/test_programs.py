@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from esb import ConfigError, Message, MessageError, OptionError, blocking
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
 
@@ -32,7 +33,7 @@ def route(*steps: str) -> str:
 async def outcome(bus: Any, body: bytes | str = b"x") -> str:
     uid = (await bus.send("orders", body)).id
     await bus.settled()
-    state = await bus.bus.store.message_state(uid)
+    state = await bus.bus.store.read(message_state, uid)
     return f"{state.state} {state.reason}".strip()
 
 

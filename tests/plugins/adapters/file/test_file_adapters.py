@@ -20,9 +20,11 @@ from support.plugin_context import FakeServices, make_context
 from support.waiting import until
 
 from esb import Duration
+from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import read_dead_letters
 from esb.clock import VirtualClock
 from esb.engine.bus import Bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import OptionError
 
 CONFIG = """
@@ -49,7 +51,7 @@ async def all_done(bus: Bus) -> None:
     """A file is put away before its messages are delivered."""
 
     async def are_done() -> bool:
-        return all(item.state != "open" for item in await bus.store.messages(limit=100))
+        return all(item.state != "open" for item in await bus.store.query(message_queries.messages, limit=100))
 
     await until(are_done)
 
@@ -63,7 +65,7 @@ async def test_good_rows_go_out_bad_ones_come_back_with_line_and_reason_r5(tmp_p
         assert bad[0] == "id,n,line,reason"
         assert bad[1].startswith("2,,3,")
         assert len(bad) == 2
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
 
 
 async def test_a_file_that_cannot_be_read_at_all_goes_to_bad_with_its_reason(tmp_path: Path) -> None:
@@ -90,7 +92,7 @@ async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_th
         for name in names:
             (tmp_path / "drop" / name).write_text("id,n\n" + "1,x\n" * 300)
         await until(lambda: len(list((tmp_path / "drop" / "done").glob("*"))) == 6)
-        sent = [item for item in await bus.store.messages(limit=5000) if item.made == "source"]
+        sent = [item for item in await bus.store.query(message_queries.messages, limit=5000) if item.made == "source"]
     assert len(sent) == 6
     assert match == "*" or [item.route for item in sent].count("papers") == 1
 
@@ -204,7 +206,9 @@ async def test_a_file_that_still_grows_after_it_was_taken_goes_to_bad_with_its_m
             file.write("id,n\n1,x\n")
             file.flush()
             await until((bad / "slow.csv").exists)
-        message = next(item.uid for item in await bus.store.messages() if item.part is None)  # the newest file
+        message = next(
+            item.uid for item in await bus.store.query(message_queries.messages) if item.part is None
+        )  # the newest file
     assert (bad / "slow.csv").read_text() == "id,n\n1,x\n2,y\n"
     reason = (bad / "slow.csv.reason.txt").read_text()
     assert f"message {message} has its first 9 bytes of 13" in reason
@@ -241,7 +245,7 @@ async def test_the_same_content_twice_changes_nothing_with_once_r3(tmp_path: Pat
             (tmp_path / "drop" / name).write_text("id,n\n1,x\n")
             await until((tmp_path / "drop" / "done" / name).exists)
         await all_done(bus)
-        account = await bus.store.check_accounting()
+        account = await bus.store.query(check_accounting_now)
         made = next(item for item in account.sums if item.book == "messages").entries
         assert len(list((tmp_path / "out").iterdir())) == 1, made
 
@@ -281,7 +285,7 @@ async def test_a_recursive_source_takes_what_lies_below_and_never_its_own_output
         await until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) >= 2)
         await ten_polls()
         assert len(list((tmp_path / "out").glob("[!.]*"))) == 2
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
 
 
 def test_a_source_knows_its_own_folders_however_they_are_written(
@@ -304,7 +308,7 @@ async def test_files_are_accepted_in_the_order_of_their_names(tmp_path: Path) ->
     text = CONFIG.replace('{ split = "rows" }, { keep = \'body.n != "skip"\', reason = "skipped" }, ', "")
     async with running(tmp_path, text.replace("do = [", 'keys = { file = "{source.name}" }\ndo = [')) as bus:
         await until(lambda: len(list((tmp_path / "drop" / "done").glob("*.csv"))) == 40)
-        rows = await bus.store.messages(limit=100)
+        rows = await bus.store.query(message_queries.messages, limit=100)
         assert [row.keys["file"] for row in reversed(rows)] == [f"{number:03}.csv" for number in range(40)]
 
 
@@ -412,4 +416,4 @@ async def test_a_file_system_without_hard_links_takes_and_puts_away_files_all_th
             "id,n\n1,x\n",
             "id,n\n2,y\n",
         ]
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced

@@ -23,7 +23,9 @@ from support.file_bus import file_bus
 from support.waiting import until
 
 from esb import Accept, MessageError, Size
+from esb.admin.store import message_queries
 from esb.engine.bus import Bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 
 CONFIG = """
 esb = 1
@@ -74,7 +76,7 @@ def delivered(folder: Path) -> dict[str, bytes]:
 
 
 async def accepted(bus: Bus) -> int:
-    account = await bus.store.check_accounting()
+    account = await bus.store.query(check_accounting_now)
     assert account.balanced, account.differences
     return sum(item.entries.get("accepted", 0) for item in account.sums if item.book == "messages")
 
@@ -92,7 +94,7 @@ async def test_each_member_is_a_message_in_the_archives_order_and_the_archive_go
         drop(tmp_path, f"day.{ending}", pack(MEMBERS))
         await until((tmp_path / "drop" / "done" / f"day.{ending}").exists)
         await until(lambda: len(delivered(tmp_path)) == 3)
-        rows = await bus.store.messages(limit=10)
+        rows = await bus.store.query(message_queries.messages, limit=10)
         assert [row.keys["member"] for row in reversed(rows)] == list(MEMBERS)
         assert not list((tmp_path / "drop" / "work").iterdir())
     front = f"day.{ending}-"
@@ -120,7 +122,7 @@ async def test_headers_and_source_name_archive_and_member(tmp_path: Path) -> Non
     async with running(tmp_path, text) as bus:
         drop(tmp_path, "day.zip", data)
         await until(lambda: bool(delivered(tmp_path)))
-        (row,) = await bus.store.messages(limit=10)
+        (row,) = await bus.store.query(message_queries.messages, limit=10)
         assert len(row.keys["member"]) == 129
     assert list(delivered(tmp_path)) == ["day.zip sub:a.txt a.txt"]
 

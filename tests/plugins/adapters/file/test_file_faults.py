@@ -17,6 +17,7 @@ from support.file_bus import file_bus
 from support.waiting import delay_fault, until
 
 from esb.engine.bus import Bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 
 CONFIG = """
 esb = 1
@@ -41,7 +42,7 @@ def delivered(folder: Path) -> list[bytes]:
 
 async def accepted(bus: Bus) -> int:
     """How many messages came in; the accounting balances."""
-    account = await bus.store.check_accounting()
+    account = await bus.store.query(check_accounting_now)
     assert account.balanced, account.differences
     return sum(item.entries.get("accepted", 0) for item in account.sums if item.book == "messages")
 

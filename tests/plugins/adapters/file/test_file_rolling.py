@@ -26,8 +26,11 @@ from support.file_bus import file_bus
 from support.waiting import until
 
 from esb import Duration, OptionError
+from esb.admin.store import message_queries
 from esb.config.loader import load_with_problems
 from esb.engine.bus import Bus
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -313,7 +316,7 @@ async def test_a_delivery_that_waited_through_a_restart_still_knows_its_header(t
         for name, text in [("a", "a"), ("b", "b" * 70_000)]:
             drop(tmp_path, f"{name}.json", f'{{"text": "{text}"}}')
             await until((tmp_path / "drop" / "done" / f"{name}.json").exists)
-        assert (await bus.store.check_accounting()).balanced
+        assert (await bus.store.query(check_accounting_now)).balanced
     (tmp_path / "out").unlink()
     async with running(tmp_path):
         await until(lambda: (tmp_path / "out").exists() and lines(tmp_path) == 3)
@@ -332,7 +335,7 @@ async def test_a_message_with_another_header_is_dead_and_goes_out_when_the_file_
         await until((tmp_path / "drop" / "done" / "b.json").exists)
 
         async def dead() -> list[object]:
-            return [row for row in await bus.store.messages(limit=10) if row.state == "dead"]
+            return [row for row in await bus.store.query(message_queries.messages, limit=10) if row.state == "dead"]
 
         assert len(await until(dead)) == 1
     assert contents(tmp_path / "out") == {"all.csv": "id\n1\n"}
@@ -396,11 +399,11 @@ async def test_a_write_that_goes_on_after_its_timeout_keeps_the_others_waiting_a
         drop(tmp_path, "b.json", '{"id": 2}')
 
         async def both_have_timed_out() -> bool:
-            rows = await bus.store.with_reader(lambda reader: reader.deliveries(state="due"))
+            rows = await bus.store.query(list_deliveries, state="due")
             return [row.attempts > 0 for row in rows] == [True, True]
 
         async def both_are_done() -> bool:
-            return [row.state for row in await bus.store.messages(limit=10)] == ["done", "done"]
+            return [row.state for row in await bus.store.query(message_queries.messages, limit=10)] == ["done", "done"]
 
         await until(both_have_timed_out)
         goes_on.set()

@@ -17,6 +17,7 @@ from support.file_bus import file_bus
 from support.waiting import until
 
 from esb.engine.bus import Bus
+from esb.engine.store.outbox.accounting import check_accounting_now
 
 CONFIG = """
 esb = 1
@@ -106,7 +107,7 @@ async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it
         await until((tmp_path / "drop" / "done" / "a.xml").exists)
         await until(lambda: delivered(tmp_path) == [b"a"] and not list((tmp_path / "drop" / "work").iterdir()))
         await until(lambda: state(bus) == "up")
-        account = await bus.store.check_accounting()
+        account = await bus.store.query(check_accounting_now)
         assert account.balanced
         assert sum(item.entries.get("accepted", 0) for item in account.sums if item.book == "messages") == 1
     assert lied

@@ -14,6 +14,7 @@ from support.http_peer import Peer, answer, peer
 from support.waiting import until
 
 from esb import Rejected
+from esb.engine.store.outbox.accounting import check_accounting_now
 
 CONFIG = """
 esb = 1
@@ -55,7 +56,7 @@ async def test_pages_follow_one_another_and_the_state_is_kept_with_the_last_item
     async with peer(first, page({"n": 3, "at": 9}), *[page()] * 1000) as there:
         async with file_bus(tmp_path, config_text(there, PAGED)) as bus:
             await until(lambda: len(there.seen) > 3 and len(taken(tmp_path)) == 3)
-            assert (await bus.store.check_accounting()).balanced
+            assert (await bus.store.query(check_accounting_now)).balanced
         assert asked(there)[:4] == ["/orders?since=0", "/more?cursor=a%2Fb", "/orders?since=9", "/orders?since=9"]
         assert there.seen[2].headers["x-since"] == "9"
         before = len(there.seen)
@@ -96,7 +97,7 @@ async def test_a_200_with_the_same_tag_makes_messages_only_of_changed_items(tmp_
     async with peer(*script, *[answer(304)] * 1000) as there:
         async with file_bus(tmp_path, config_text(there, 'items = "body.data"', "/orders")) as bus:
             await until(lambda: len(there.seen) > len(script) and {"n": 2} in taken(tmp_path))
-            assert (await bus.store.check_accounting()).balanced
+            assert (await bus.store.query(check_accounting_now)).balanced
         assert taken(tmp_path) == [{"n": 1}, {"n": 2}]
 
 

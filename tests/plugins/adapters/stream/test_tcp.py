@@ -16,6 +16,7 @@ from support.servers.socat import client, is_listening, listening, read, server,
 from support.waiting import pace, until
 
 from esb import Busy, Delivery, Invalid, MaybeSent, OptionError, Rejected, Reply, Unavailable
+from esb.admin.store import message_queries
 from esb.testing.harness import open_harness
 
 HANDSHAKE = {"frame": "stx-etx", "ack": "<ACK>", "nak": "<NAK>"}
@@ -136,7 +137,7 @@ async def test_an_invalid_message_of_such_a_sender_is_quarantined():
         async with socat("-", client(port)) as peer:
             await peer.communicate(b'{"kg": 1}\n{"kg\n{"kg": 2}\n')
         await until(lambda: len(bus.targets["erp"].bodies) == 2)
-        rows = await bus.bus.store.with_reader(lambda reader: reader.messages(state="quarantined"))
+        rows = await bus.bus.store.query(message_queries.messages, state="quarantined")
         assert len(rows) == 1
 
 
@@ -149,7 +150,7 @@ async def test_messages_that_wait_for_a_full_backlog_are_stored_when_the_bus_sto
         peer.stdin.write(b"1\n2\n")
         await until(lambda: any("wait in memory" in item.reason for item in bus.bus.services.healths.values()))
         await bus.bus.drain()
-        assert len(await bus.bus.store.with_reader(lambda reader: reader.messages())) == 3
+        assert len(await bus.bus.store.query(message_queries.messages)) == 3
 
 
 @pytest.mark.socat

@@ -14,6 +14,7 @@ from support.waiting import until
 
 from esb import Delivery
 from esb.config.loader import load
+from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.counters.acknowledgements import close_acknowledgements, list_acknowledgements
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -143,7 +144,7 @@ async def test_an_answer_counts_before_the_delivery_is_settled() -> None:
             uid = (await bus.send("in", functional_ack(1))).id
 
             async def is_done() -> bool:
-                return (await bus.bus.store.message_state(uid)).state == "done"
+                return (await bus.bus.store.read(message_state, uid)).state == "done"
 
             await until(is_done, pause=0)
             return "down"

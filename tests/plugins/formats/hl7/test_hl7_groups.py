@@ -15,6 +15,7 @@ from support.hl7_corpus import corpus_files
 from support.hl7_outlines import message, names_in, outline
 
 from esb import BadPart, MessageError, TreePath
+from esb.engine.store.journeys import read_journey
 from esb.testing.harness import open_harness
 
 CODEC = Hl7Codec(Options(groups=True))
@@ -328,4 +329,4 @@ OBX = {{ each = 'body.OBX', map = "result" }}
         accepted = await bus.send("r", TWO_ORDERS)
         await bus.advance(1)
         assert [names_in(body) for body in bus.targets["out"].bodies] == ([expected] if expected else [])
-        assert expected or b"is a member of" in (await bus.bus.store.journey(accepted.id)).trace
+        assert expected or b"is a member of" in (await bus.bus.store.query(read_journey, accepted.id)).trace

@@ -8,6 +8,7 @@ import pytest
 from esb_plugins.adapters.http.poll_state import state_after
 from support import held_items
 
+from esb.admin.store import message_queries
 from esb.errors import Conflict
 from esb.expressions import Environment
 from esb.testing.harness import open_harness
@@ -38,7 +39,9 @@ async def test_each_element_finds_the_message(value: str) -> None:
     async with open_harness(config(f'keys = {{ ref = "{{{value}}}" }}')) as bus:
         await bus.send("orders", MARKED)
         await bus.settled()
-        assert [len(await bus.bus.store.messages(key=f"ref={ref}")) for ref in ("A1", "B2", "C3")] == [1, 1, 0]
+        assert [
+            len(await bus.bus.store.query(message_queries.messages, key=f"ref={ref}")) for ref in ("A1", "B2", "C3")
+        ] == [1, 1, 0]
 
 
 async def test_attributes_do_not_change_a_once_key() -> None:
