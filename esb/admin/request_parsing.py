@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable, Mapping
 from datetime import UTC
 from typing import Any, Final
@@ -28,6 +29,8 @@ _TIME = re.compile(
     r"(\d{4}-\d\d-\d\d|\d{8})([Tt ](\d\d:\d\d(:\d\d([.,]\d+)?)?|\d{4}(\d\d([.,]\d+)?)?)([Zz]|[+-]\d\d(:?\d\d)?)?)?",
     re.ASCII,
 )
+SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table")
+"""The fields of a request that are options of a command too."""
 
 
 class NotFound(EsbError):
@@ -199,3 +202,11 @@ def parse_cursor(request: Continued, node: str) -> tuple[int, int] | None:
 def format_cursor(node: str, rows: tuple[int, int]) -> str:
     """The cursor for the next page of this node."""
     return f"{node}:{rows[0]}-{rows[1]}"
+
+
+def selection_command(request: Mapping[str, Any], verb: str) -> str:
+    """The command that selects the same items."""
+    kind = "messages" if request["kind"] == "delivered" else request["kind"]
+    options = [f"--{name} {shlex.quote(request[name])}" for name in SELECTION_OPTIONS if request.get(name)]
+    ids = [shlex.quote(name) for name in request.get("ids") or ()]
+    return " ".join([f"esb {kind} {verb}", *(ids or options or ["--all"])])

@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from esb.admin.messages.message_words import format_failure
 from esb.admin.messages.next_steps import next_list_command
+from esb.admin.request_parsing import selection_command
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.message_names import print_with_names, typed_file
@@ -21,7 +22,6 @@ from esb.cli.selection import change_fields, read_dead_letters, require_selectio
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
 from esb.features.replay.replay_command import ReplayOptions, replay_options, run_replay
-from esb.features.replay.replay_trials import selection_command
 from esb.redaction import printable
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.changes.waiting_report import MAX_EXAMPLES, PARKED, REPLACED, UpdateReport, add_report, first_examples
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
@@ -23,14 +23,13 @@ from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import outdated_deliveries, replay
 from esb.admin.store.outdated_deliveries import Candidate
+from esb.admin.store.replay import Selected
 from esb.config.tools.affected_routes import routes_reaching
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import Pause
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.restored_copy import RESTORE_ACTOR
-from esb.features.replay.replay_planning import Planning, try_items
-from esb.features.replay.replay_trials import Selected
 
 REQUEST_ROWS: Final = 2000
 REQUEST_S: Final = 2.0

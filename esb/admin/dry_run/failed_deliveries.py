@@ -3,21 +3,27 @@ with a preview."""
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.control_bus import ControlBus
 from esb.admin.dry_run.impact import FAILED_STATES
 from esb.admin.dry_run.replan import Replanner, ReplanResult
 from esb.admin.dry_run.seen_messages import SeenMessages
+from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
 from esb.admin.store.message_queries import last_action_times
-from esb.admin.store.replay import EncodedOutput
+from esb.admin.store.replay import EncodedOutput, Selected
+from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
 from esb.engine.store.outbox.engine_queries import body_sha256, messages_with_answers
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries
@@ -27,6 +33,7 @@ from esb.errors import BodyDamaged, NotReady
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
 from esb.message.diff import describe_changes
 from esb.message.masking import Mask
+from esb.plugin.registry import Registry
 
 Verdict = Literal["changes", "same", "elsewhere", "passes", "fails", "untried"]
 """changes: the target gets other content. same: it gets the same again. elsewhere: other targets get the message, or
@@ -208,3 +215,37 @@ def _sent_body(sent: StoredDelivery, item: StoredItem) -> bytes:
     if sent.body_file is None:
         raise FileNotFoundError("the sent body is deleted")
     return body_file_of(item.store, sent.body_file).read(item.sent_sha256)
+
+
+def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
+    """Marks a trial as untried when it needs a configuration that does not run yet."""
+    missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
+    if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
+        missing = "this configuration"  # a message is released to the running one
+    if missing is None:
+        return trial
+    details = (*trial.details, f"{missing} is not running yet: esb apply")
+    return replace(trial, verdict="untried", details=details, outputs=())
+
+
+class Planning(Struct, frozen=True):
+    """The configuration that plans a replay. With `as_sent` deliveries keep their stored content."""
+
+    config: Config
+    registry: Registry
+    as_sent: bool = False
+
+
+async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
+    """The trial of each item that still exists, in the same order."""
+    bus, mask = control.require_bus(), build_mask(planning.config)
+    stored = await control.query(read_stored, bus.store.folder, [(item.row, item.is_message) for item in items])
+    trials: list[DeliveryTrial] = []
+    for route, group in groupby(stored, lambda item: item.message.route):
+        some = list(group)
+        try:
+            async with control.past_configs.open_rerun(planning.config, route, planning.registry) as replanner:
+                trials += await asyncio.to_thread(list, try_stored(some, replanner, mask, as_sent=planning.as_sent))
+        except ConfigUnavailable:
+            trials += await asyncio.to_thread(list, try_stored(some, None, mask, as_sent=planning.as_sent))
+    return [check_runs(trial, planning.config, bus.config) for trial in trials]

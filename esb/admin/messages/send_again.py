@@ -7,19 +7,19 @@ from typing import Final
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import SendAgainRequest
 from esb.admin.serializers import WithNext
 from esb.admin.store import message_queries, send_again
+from esb.admin.store.replay import Selected
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.features.replay import replay_runs
 from esb.features.replay.endpoints import TargetHalt, TrialDetails, describe_trial
-from esb.features.replay.replay_job import read_halts
-from esb.features.replay.replay_planning import open_planning, try_items
-from esb.features.replay.replay_trials import Selected, is_sent
+from esb.features.replay.replay_job import open_planning, read_halts
+from esb.features.replay.replay_trials import is_sent
 
 _NOT_THE_LAST: Final = "it is not delivered, or was sent again already"
 _REFUSALS: Final = {

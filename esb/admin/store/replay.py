@@ -234,3 +234,11 @@ def _revive(transaction: Transaction, number: int, output: Output, accepted_at: 
     place = (None, None) if key is None else (ordering.next_place(transaction, target, key), ordering.IN_LINE)
     transaction.db.execute(_REVIVE, (due, output.due, output.expires, key, *place, number))
     transaction.entries.change_state(target, accepted_at, output.body.size, "superseded", "due")
+
+
+class Selected(Struct, frozen=True):
+    """The row of a delivery, or of a message that ended in planning. Held items have their time."""
+
+    row: int
+    is_message: bool = False
+    accepted_at: float = 0.0

@@ -9,11 +9,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.request_parsing import parse_kind
+from esb.admin.request_parsing import parse_kind, selection_command
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.visit import Visit
-from esb.features.replay.replay_trials import selection_command
 
 TITLES: Final = {"dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
 _NOUNS: Final = {"dead": "dead letter", "quarantine": "quarantined message", "parked": "parked item"}

@@ -19,19 +19,21 @@ from esb.admin.api.merge_rules import (
 )
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.messages.step_view import OutputJson
 from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
+    SELECTION_OPTIONS,
     BadRequest,
     NotFound,
     parse_action,
     parse_integer,
     parse_limit,
     parse_required_selection,
+    selection_command,
 )
 from esb.admin.request_types import (
     Named,
@@ -44,20 +46,17 @@ from esb.admin.request_types import (
 from esb.admin.serializers import WithNext, format_time
 from esb.engine.bus import Bus
 from esb.features.replay import replay_runs
-from esb.features.replay.replay_job import BATCH_ITEMS, Pace, ReplayJob, read_halts
-from esb.features.replay.replay_planning import open_planning, try_items
+from esb.features.replay.replay_job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
 from esb.features.replay.replay_runs import ReplayRun
 from esb.features.replay.replay_trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
-    SELECTION_OPTIONS,
     TrialJson,
     count_replaced_edits,
     count_unstored,
     count_verdicts,
     is_sent,
     select_items,
-    selection_command,
     trial_json,
 )
 from esb.plugin.option_types import Duration, Rate

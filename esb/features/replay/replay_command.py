@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.admin.dry_run.failed_deliveries import check_runs
 from esb.cli.client import call_api, load_reachable_config, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
@@ -33,7 +34,6 @@ from esb.features.replay.replay_trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     VERDICT_WORDS,
-    check_runs,
     check_through,
     count_replaced_edits,
     count_unstored,

@@ -7,27 +7,29 @@ import logging
 import math
 import sqlite3
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import chain
 from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.changes.applying import PlanOutdated, load_planned
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
-from esb.admin.store import message_queries
+from esb.admin.store import config_history, message_queries
+from esb.admin.store.replay import Selected
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
 from esb.features.replay import replay_runs
 from esb.features.replay.replay_members import has_failed_elsewhere, has_other_members
-from esb.features.replay.replay_planning import Planning, open_planning, try_items
 from esb.features.replay.replay_runs import Phase, ReplayRun, Setback
-from esb.features.replay.replay_trials import Selected, is_sent, targets_of
+from esb.features.replay.replay_trials import check_through, is_sent, targets_of
 
 log = logging.getLogger("esb.admin")
 
@@ -41,6 +43,22 @@ MAX_SETBACKS: Final = 20
 
 Groups = deque[list[Selected]]
 """Items in groups that no commit may divide."""
+
+
+@asynccontextmanager
+async def open_planning(control: ControlBus, through: str) -> AsyncIterator[Planning]:
+    """The configuration that `through` names: the running one, the one on disk, or one that a plan has applied. Raises
+    BadRequest, PlanOutdated and ConfigUnavailable."""
+    bus, past, plan = control.require_bus(), control.past_configs, check_through(through).removeprefix("plan:")
+    if plan == through:
+        yield Planning(bus.config, bus.registry, through == "sent")
+    elif applied := await control.query(config_history.find_applied, plan):
+        async with past.open_config(applied) as config:
+            yield Planning(config, bus.registry)
+    elif len(plan) < 8:
+        raise PlanOutdated(f"there is no plan {plan}: esb plan")
+    else:
+        yield Planning(*await load_planned(bus, plan, {}))
 
 
 class Pace(Struct, frozen=True):

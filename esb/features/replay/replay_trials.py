@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import shlex
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
-from msgspec import Struct
-from msgspec.structs import replace
-
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
-from esb.admin.store.replay import read_delivered, read_unsent
-from esb.config.model import Config
+from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.engine.store.outbox import unsaved_counts
 
 if TYPE_CHECKING:
@@ -30,16 +25,6 @@ VERDICT_WORDS: Final = {
     "untried": "cannot be planned again: not changed",
 }  # fmt: skip
 """The verdicts of a trial, in words."""
-SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table")
-"""The fields of a request that are options of a command too."""
-
-
-class Selected(Struct, frozen=True):
-    """The row of a delivery, or of a message that ended in planning. Held items have their time."""
-
-    row: int
-    is_message: bool = False
-    accepted_at: float = 0.0
 
 
 class TrialJson(TypedDict):
@@ -86,17 +71,6 @@ def check_through(through: str) -> str:
     return through
 
 
-def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
-    """Marks a trial as untried when it needs a configuration that does not run yet."""
-    missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
-    if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
-        missing = "this configuration"  # a message is released to the running one
-    if missing is None:
-        return trial
-    details = (*trial.details, f"{missing} is not running yet: esb apply")
-    return replace(trial, verdict="untried", details=details, outputs=())
-
-
 def is_sent(trial: DeliveryTrial, kind: str) -> bool:
     """Whether a replay of this kind sends the item."""
     verdicts = SENT_VERDICTS.get(kind, ("changes", "same", "elsewhere"))
@@ -124,11 +98,3 @@ def trial_json(item: DeliveryTrial) -> TrialJson:
         "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
         "failure": item.failure, "verdict": item.verdict, "details": list(item.details),
     }  # fmt: skip
-
-
-def selection_command(request: Mapping[str, Any], verb: str) -> str:
-    """The command that selects the same items."""
-    kind = "messages" if request["kind"] == "delivered" else request["kind"]
-    options = [f"--{name} {shlex.quote(request[name])}" for name in SELECTION_OPTIONS if request.get(name)]
-    ids = [shlex.quote(name) for name in request.get("ids") or ()]
-    return " ".join([f"esb {kind} {verb}", *(ids or options or ["--all"])])
