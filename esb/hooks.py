@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from esb.admin.endpoints.endpoint import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart
+    from esb.config.model import Config
+    from esb.config.rules import Rules
     from esb.engine.bus import Bus
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
@@ -30,6 +32,11 @@ R = TypeVar("R")
 
 hook = pluggy.HookimplMarker("esb_features")
 _spec = pluggy.HookspecMarker("esb_features")
+
+
+@_spec
+def esb_check(config: Config) -> Rules | None:
+    """Returns the rules that a configuration must pass in `esb check`, in each change, and at a start."""
 
 
 @_spec

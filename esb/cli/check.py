@@ -19,11 +19,10 @@ from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
 from esb.config.locations import find_config
 from esb.config.model import Config
+from esb.config.rules import check_rules, find_rules
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.sections.waivers import apply_waivers
 from esb.errors import ConfigError, Problem, counted, problems_as_dicts
-from esb.features.policy.policy_file import POLICY_NAME, has_policy
-from esb.features.policy.verdict import check_rules
 from esb.plugin.registry import Registry
 
 
@@ -65,7 +64,7 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         raise SystemExit(2)
     if not as_json and config is not None:
         parts = f"{counted(len(config.routes), 'route')}, {counted(len(config.targets), 'target')}"
-        parts += f", checked against {POLICY_NAME}" if has_policy(config) else ""
+        parts += "".join(f", checked against {rules.file_name}" for rules in find_rules(config))
         print_line(f"{path}: {parts}, no errors", err=True)
 
 

@@ -22,6 +22,7 @@ from esb.cli.safety_checklist import RULES, find_gaps
 from esb.clock import SystemClock
 from esb.config.locations import find_config
 from esb.config.model import Config
+from esb.config.rules import find_rules
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.reader import open_reader
@@ -30,8 +31,6 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYST
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.features.cluster.rabbitmq.connect import Server, check_host
 from esb.features.cluster.rabbitmq.server_settings import parse_server
-from esb.features.policy.policy_file import POLICY_NAME
-from esb.features.policy.verdict import check_rules
 from esb.features.workers.retired_stores import count_contents, find_orphan_stores
 from esb.plugin.registry import Registry
 
@@ -76,8 +75,12 @@ def _check_config(file: Path | None) -> tuple[list[dict[str, str]], tuple[Config
 
 
 def _check_rules(config: Config) -> list[dict[str, str]]:
-    """Errors of `policy.toml` and breaches of its rules: they stop the next change."""
-    return [_finding(POLICY_NAME, False, str(error)) for error in check_rules(config, time.time()).errors]
+    """Errors and breaches of the rules: they stop the next change."""
+    return [
+        _finding(rules.file_name, False, str(error))
+        for rules in find_rules(config)
+        for error in rules.check(config, time.time()).errors
+    ]
 
 
 def _print_findings(response: Any) -> None:

@@ -30,6 +30,7 @@ from esb.cli.output import CommandError
 from esb.cli.terminal import print_line, print_text
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.rules import check_rules, find_rules
 from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
 from esb.engine import free_memory, gc_tuning
@@ -43,8 +44,6 @@ from esb.features.alerts.watcher import run_alerts
 from esb.features.canary import canary_control
 from esb.features.drafts.applying import close_interrupted
 from esb.features.page.commands import announce_page
-from esb.features.policy.policy_file import has_policy
-from esb.features.policy.verdict import check_rules, require_no_new_breach
 from esb.features.tables.table_changes import restore_stored
 from esb.features.tables.upkeep import keep_tables
 from esb.features.workers.backup import refuse_unfinished_restore
@@ -57,7 +56,6 @@ from esb.plugin.stragglers import GIVE_UP_S
 log = logging.getLogger("esb")
 
 UNSIGNED_REASON = "the configuration on disk lacks signatures: esb plan, esb approve"
-BREACH_REASON = "the configuration on disk does not pass policy.toml: esb check"
 
 SWITCH_INTERVAL_S = 0.0001
 """Seconds after which a busy thread gives way to a waiting one."""
@@ -242,20 +240,20 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
 
 
 def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Registry, str]:
-    """A start is no way around `policy.toml`, and a bus that has run always starts again. So changed files with a new
+    """A start is no way around the rules, and a bus that has run always starts again. So changed files with a new
     breach give way to the last good configuration, and only a first start ends with 2."""
-    if not has_policy(config):
-        return config, registry, ""
-    last_good = load_last_good(config.file)
-    try:
-        require_no_new_breach(config, None if last_good is None else last_good[0])
-    except ConfigError as error:
-        if last_good is not None:
-            print_text(str(error), err=True)
-            print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {BREACH_REASON}", err=True)
-            return *last_good, BREACH_REASON
-        if not find_stores(config.data_folder):
-            raise CommandError(str(error), 2) from error
+    for rules in find_rules(config):
+        last_good = load_last_good(config.file)
+        try:
+            rules.require_no_new_breach(config, None if last_good is None else last_good[0])
+        except ConfigError as error:
+            if last_good is not None:
+                reason = f"the configuration on disk does not pass {rules.file_name}: esb check"
+                print_text(str(error), err=True)
+                print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
+                return *last_good, reason
+            if not find_stores(config.data_folder):
+                raise CommandError(str(error), 2) from error
     return config, registry, ""
 
 

@@ -12,13 +12,13 @@ from typing import Final, NamedTuple
 from esb.clock import SystemClock
 from esb.config.lint.remotes import remotes_of
 from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TargetSpec, TlsOptions
+from esb.config.rules import find_rules
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.encryption.key_records import NO_KEY, read_keys
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.server_settings import parse_server
-from esb.features.policy.policy_file import POLICY_NAME
 from esb.network.addresses import is_loopback
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
 from esb.network.tls import Tls
@@ -130,7 +130,8 @@ def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
 
 
 def _configuration_files(config: Config) -> Iterator[Path]:
-    yield from (config.folder, config.folder / POLICY_NAME, *(config.folder / name for name in config.file_texts))
+    yield from (config.folder, *(config.folder / rules.file_name for rules in find_rules(config)))
+    yield from (config.folder / name for name in config.file_texts)
     if config.bus.plugins is not None:
         yield (folder := config.folder / config.bus.plugins)
         yield from sorted(folder.rglob("*.py"))

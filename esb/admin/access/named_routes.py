@@ -14,11 +14,11 @@ from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
 from esb.config.model import Config
+from esb.config.rules import find_rules
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
-from esb.features.policy.verdict import check_rules
 from esb.features.replay import replay_runs
 from esb.plugin.registry import is_unchanged
 
@@ -152,9 +152,10 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if await asyncio.to_thread(_connects_to_others, limit, bus.config, config):
         raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
     await _check_changed_targets(limit, changed_targets(bus.config, config))
-    errors = (await asyncio.to_thread(check_rules, config, bus.clock.now())).errors
-    if errors and config.hash != bus.config.hash:  # their texts may be about any route
-        raise Forbidden("the configuration on disk does not pass policy.toml; esb check shows why")
+    for rules in find_rules(config):
+        errors = (await asyncio.to_thread(rules.check, config, bus.clock.now())).errors
+        if errors and config.hash != bus.config.hash:  # their texts may be about any route
+            raise Forbidden(f"the configuration on disk does not pass {rules.file_name}; esb check shows why")
     return routes
 
 

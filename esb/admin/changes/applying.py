@@ -31,6 +31,7 @@ from esb.config.locations import (
     save_last_good,
 )
 from esb.config.model import Config
+from esb.config.rules import require_rules
 from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.engine.bus import Bus
 from esb.engine.gc_tuning import building_config
@@ -41,7 +42,6 @@ from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
-from esb.features.policy.verdict import require_rules
 from esb.features.workers.other_stores import import_drafts, import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 

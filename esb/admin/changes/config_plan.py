@@ -19,6 +19,7 @@ from esb.admin.store.config_history import requested_plan
 from esb.clock import SystemClock
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
+from esb.config.rules import require_rules
 from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
@@ -31,7 +32,6 @@ from esb.engine.store.outbox.retarget import count_duplicates
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError, counted
-from esb.features.policy.verdict import require_rules
 from esb.plugin.registry import Registry
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {

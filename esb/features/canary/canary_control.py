@@ -17,6 +17,7 @@ from esb.admin.dry_run.replan import Replanner
 from esb.admin.store import message_queries
 from esb.config.locations import read_companion_files
 from esb.config.model import Canary, Config
+from esb.config.rules import find_rules
 from esb.config.tools.affected_routes import affected_routes
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import BusServices
@@ -33,7 +34,6 @@ from esb.features.canary.canary_candidate import load_candidate
 from esb.features.canary.canary_evidence import TrialConfigs, TrialRecord, unpack
 from esb.features.canary.canary_sync import UNDONE, CanarySync
 from esb.features.canary.canary_trial import CanaryTrial
-from esb.features.policy.verdict import require_no_new_breach
 from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.canary")
@@ -126,7 +126,8 @@ async def prepare(
         return None
     tried = await load_candidate(bus, config, spec, registry, "" if record is None else record.tried)
     if record is None:
-        await asyncio.to_thread(require_no_new_breach, tried, config)
+        for rules in find_rules(tried):
+            await asyncio.to_thread(rules.require_no_new_breach, tried, config)
     beside = services.for_config(tried, registry)
     built = await bus.planners.build(tried, beside)
     await bus.planners.store_config(tried)

@@ -17,6 +17,7 @@ from esb.admin.request_parsing import DraftOutdated
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import plugins_folder, read_disk_texts
 from esb.config.model import Config
+from esb.config.rules import check_rules
 from esb.config.sections.config_files import relative_name
 from esb.engine.bus import Bus
 from esb.engine.routing.trial_components import open_components
@@ -25,7 +26,6 @@ from esb.features.drafts.draft import Draft
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.drafts.text.hidden_texts import HiddenTexts, WrittenValue
 from esb.features.drafts.text.template_form import write_form_route
-from esb.features.policy.verdict import check_rules
 from esb.plugin.registry import is_unchanged
 
 _CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")

@@ -1,1 +1,22 @@
 """The rules of the house in `policy.toml`: checks in CEL that a configuration must pass. Begin with `verdict.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.config.model import Config
+    from esb.config.rules import Rules
+
+
+@hook
+def esb_check(config: Config) -> Rules | None:
+    from esb.features.policy.policy_file import has_policy
+
+    if not has_policy(config):
+        return None
+    from esb.features.policy.verdict import RULES
+
+    return RULES

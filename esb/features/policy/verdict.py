@@ -2,38 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from datetime import date, datetime, timedelta
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.config.model import Config
+from esb.config.rules import Rules, Verdict
 from esb.config.sections.expressions import bus_time_zone
 from esb.errors import ConfigError, ExpressionError, Problem
 from esb.expressions import Program
 from esb.features.policy.facts import Checked, list_checked
-from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, has_policy, read_policy
+from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, read_policy
 
 NOTICE: Final = timedelta(days=14)
 """`esb check` warns this long before a waiver ends."""
 
 
-class Verdict(NamedTuple):
-    """The errors and warnings of the rules, and the breaches that waivers cover."""
-
-    problems: Sequence[Problem] = ()
-    waived: Sequence[Problem] = ()
-
-    @property
-    def errors(self) -> list[Problem]:
-        return [problem for problem in self.problems if problem.severity == "error"]
-
-
-def check_rules(config: Config, now: float) -> Verdict:
+def check_policy(config: Config, now: float) -> Verdict:
     """The verdict at a time. Errors of the file itself are among its problems."""
-    if not has_policy(config):
-        return Verdict()
     try:
         policy = read_policy(config)
     except ConfigError as error:
@@ -42,16 +30,10 @@ def check_rules(config: Config, now: float) -> Verdict:
     return _apply_waivers(policy, _find_breaches(config, policy), today)
 
 
-def require_rules(config: Config, now: float) -> None:
-    """Raises ConfigError when the configuration must not be applied."""
-    if errors := check_rules(config, now).errors:
-        raise ConfigError(errors)
-
-
 def require_no_new_breach(config: Config, before: Config | None) -> None:
     """Raises ConfigError for breaches that `before` does not have. The date plays no part: every waiver counts. This is
     the check of a start, which nobody may be watching."""
-    if not has_policy(config) or (before is not None and before.stable_hash == config.stable_hash):
+    if before is not None and before.stable_hash == config.stable_hash:
         return
     policy = read_policy(config)
     known = {(waiver.rule, waiver.at) for waiver in policy.waivers}
@@ -59,6 +41,9 @@ def require_no_new_breach(config: Config, before: Config | None) -> None:
     found = [problem for key, problem in _find_breaches(config, policy).items() if key not in known]
     if errors := Verdict(found).errors:
         raise ConfigError(errors)
+
+
+RULES: Final = Rules(POLICY_NAME, check_policy, require_no_new_breach)
 
 
 def _find_breaches(config: Config, policy: Policy) -> dict[tuple[str, str], Problem]:

@@ -13,12 +13,12 @@ from support.page_bus import PageBus, open_page_bus
 
 from esb.admin.changes import applying as config_versions
 from esb.cli.output import CommandError
-from esb.cli.run import BREACH_REASON, _select_config
+from esb.cli.run import _select_config
 from esb.config.loader import load
 from esb.config.locations import save_last_good
+from esb.config.rules import check_rules
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
-from esb.features.policy.verdict import check_rules
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -159,7 +159,7 @@ def test_a_start_is_no_way_around_a_rule_and_an_ended_waiver_does_not_prevent_it
     assert _select_config(file, False)[2] == ""
     file.write_text(NO_RUNBOOK.replace("runbook", "contact"))
     config, _, notice = _select_config(file, False)
-    assert (config.hash, notice) == (first.hash, BREACH_REASON)
+    assert (config.hash, notice) == (first.hash, "the configuration on disk does not pass policy.toml: esb check")
 
 
 @pytest.fixture
