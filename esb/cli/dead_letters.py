@@ -21,7 +21,7 @@ from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
-from esb.features.replay.replay_command import ReplayOptions, replay_options, run_replay
+from esb.features.replay.verbs import ReplayOptions, replay_options, run_replay
 from esb.redaction import printable
 
 

@@ -18,7 +18,7 @@ from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
-from esb.features.replay.replay_command import replay_messages
+from esb.features.replay.verbs import replay_messages
 from esb.redaction import printable
 
 MAX_CASES = 12

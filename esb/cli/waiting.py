@@ -14,7 +14,7 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.status import print_open_groups
 from esb.cli.terminal import print_line
-from esb.features.replay.replay_command import replan_waiting
+from esb.features.replay.verbs import replan_waiting
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")

@@ -67,7 +67,7 @@ FIXED_NAMES = {
     "esb/admin/changes/config_view.py": {"table"},
     "esb/admin/changes/impact_view.py": {"looked", "said"},
     "esb/admin/held/dead_letter_details.py": {"table"},
-    "esb/features/replay/endpoints.py": {"not_kept"},
+    "esb/features/replay/handlers.py": {"not_kept"},
     "esb/admin/messages/message_view.py": {"table"},
     "esb/admin/messages/step_view.py": {"table"},
     "esb/features/cluster/cluster_status.py": {"table"},

@@ -19,7 +19,7 @@ from esb.config.tools.affected_routes import changed_routes, changed_targets, li
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
-from esb.features.replay import replay_runs
+from esb.features.replay import records
 from esb.plugin.registry import is_unchanged
 
 
@@ -130,7 +130,7 @@ def covers_replay(limit: Limit, selection: Fields) -> bool:
 
 async def of_replay(limit: Limit, request: Fields) -> Collection[str] | None:
     """The selection of a new replay; the name of a known one must be that of a replay within the routes."""
-    run = await limit.control.query(replay_runs.read_run, request["name"])
+    run = await limit.control.query(records.read_run, request["name"])
     if run is not None and not covers_replay(limit, run.selection):
         raise limit.refuse("every route of this replay")
     return await of_selection(limit, request)

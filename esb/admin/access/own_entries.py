@@ -9,7 +9,7 @@ from typing import Any, Final
 from esb.admin.access.named_routes import covers_replay, has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.store import dead_letter_queries, part_activity
-from esb.features.replay import replay_runs
+from esb.features.replay import records
 
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
@@ -179,7 +179,7 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
-    own = {run.name for run in await limit.control.query(replay_runs.read_runs) if covers_replay(limit, run.selection)}
+    own = {run.name for run in await limit.control.query(records.read_runs) if covers_replay(limit, run.selection)}
     return {"replays": [item for item in response["replays"] if item["name"] in own]}
 
 

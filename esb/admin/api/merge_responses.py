@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.admin.request_parsing import WITHHELD, Forbidden
 from esb.engine.store.outbox.positions import highest
-from esb.features.replay.replay_runs import Phase
+from esb.features.replay.records import Phase
 
 _IDENTITY: Final = (
     ("group", "route", "target"), ("route", "target", "again"), ("route", "kind", "what"), ("book", "name"), ("name",),

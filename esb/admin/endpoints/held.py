@@ -19,7 +19,7 @@ from esb.admin.held.dead_letter_commands import (
     waive_rule,
 )
 from esb.admin.messages.send_again import send_message_again
-from esb.features.replay.endpoints import list_replays, preview_replay, show_replay, start_replay, stop_replay
+from esb.features.replay.handlers import list_replays, preview_replay, show_replay, start_replay, stop_replay
 
 HELD_ENDPOINTS: Final = (
     Endpoint(

@@ -16,10 +16,10 @@ from esb.admin.store import message_queries, send_again
 from esb.admin.store.replay import Selected
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
-from esb.features.replay import replay_runs
-from esb.features.replay.endpoints import TargetHalt, TrialDetails, describe_trial
-from esb.features.replay.replay_job import open_planning, read_halts
-from esb.features.replay.replay_trials import is_sent
+from esb.features.replay import records
+from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
+from esb.features.replay.job import open_planning, read_halts
+from esb.features.replay.trials import is_sent
 
 _NOT_THE_LAST: Final = "it is not delivered, or was sent again already"
 _REFUSALS: Final = {
@@ -58,7 +58,7 @@ async def send_message_again(control: ControlBus, request: SendAgainRequest) -> 
 
 async def _select(control: ControlBus, name: str) -> Selected:
     if (row := await control.query(message_queries.find_delivery, name)) is not None:
-        if not await control.query(replay_runs.is_unchanged, name, "delivered"):
+        if not await control.query(records.is_unchanged, name, "delivered"):
             raise BadRequest(_NOT_THE_LAST)
         return Selected(row)
     if (row := await control.query(send_again.find_dropped, name)) is not None:

@@ -10,7 +10,7 @@ from esb.engine.staged.store.continuation import plan_again
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.features.replay.replay_runs import is_unchanged
+from esb.features.replay.records import is_unchanged
 
 _DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
 AND made IN ('source', 'part', 'route') AND {opened("reason")} NOT LIKE '%duplicate%'

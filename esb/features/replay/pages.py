@@ -17,14 +17,33 @@ from esb.features.page.page_part import (
     Section,
 )
 from esb.features.page.rendering import command, url
-from esb.features.page.send_again import send_again
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.page.waiting_update import read_outdated
-from esb.features.replay.replay_trials import DEFAULT_WAIT
+from esb.features.replay.trials import DEFAULT_WAIT
 
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""
 MAX_SHOWN: Final = 10
+
+
+async def send_again(visit: Visit) -> web.Response:
+    name, form = visit.request.match_info["id"], await visit.form()
+    through, reason = form.get("through") or "now", form.get("reason", "").strip()
+    address = url("/ui/messages", name[:36])
+    try:
+        response = await visit.post("/send-again", id=name, through=through, reason=reason)
+    except Refused as error:
+        if error.status != 400:
+            raise
+        return visit.redirect(address, Notice("failing", f"Nothing was sent: {error}."))
+    trial, halts = response["trial"], response["halts"]
+    text = "The running configuration processes the message again."
+    if trial["target"]:
+        content = "the same" if trial["verdict"] == "same" else "new"
+        text = f"The message is sent to {trial['target']} again, with {content} content."
+    text += "".join(f" It waits, because {halt['name']} accepts nothing now, {halt['why']}." for halt in halts)
+    line = command("messages", "replay", name, "--through", through, reason and "--why", reason)
+    return visit.redirect(address, Notice("attention" if halts else "ok", text, line, "\n".join(trial["details"])))
 
 
 async def show_dry_run(visit: Visit) -> web.Response:
@@ -107,5 +126,7 @@ PAGE_PART: Final = PagePart(
     ),
     menu=[MenuEntry("Replays", "/ui/replays", "replay", "Held")],
     queue_notice=_show_running,
-    message_actions=lambda visit, message: visit.render_section("send_again.html", repeatable=list_repeatable(message)),
+    message_actions=lambda visit, message: visit.render_section(
+        "replay/send_again.html", repeatable=list_repeatable(message)
+    ),
 )

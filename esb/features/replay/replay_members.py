@@ -12,7 +12,7 @@ import msgspec
 from esb.engine.bus import Bus
 from esb.engine.store.reader import open_reader
 from esb.errors import EsbError
-from esb.features.replay import replay_runs
+from esb.features.replay import records
 
 _FAILED_PHASES: Final = frozenset({"failed", "slow"})
 
@@ -36,6 +36,6 @@ async def has_failed_elsewhere(bus: Bus, name: str) -> bool:
 
 def _read_phase(folder: Path, name: str) -> str:
     with suppress(EsbError), open_reader(folder) as reader:
-        if (run := reader.query(replay_runs.read_run, name)) is not None:
+        if (run := reader.query(records.read_run, name)) is not None:
             return run.phase
     return ""

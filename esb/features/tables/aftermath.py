@@ -21,7 +21,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.case_file import NAME_SEPARATOR
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
-from esb.features.replay.endpoints import list_replays, start_replay
+from esb.features.replay.handlers import list_replays, start_replay
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.editing import read_contents
 from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes

@@ -22,7 +22,7 @@ from esb.admin.store.message_queries import HeldQueue
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.row_use import MissedRow
 from esb.errors import MessageError, NotReady, StoreError
-from esb.features.replay.replay_job import BATCH_ITEMS
+from esb.features.replay.job import BATCH_ITEMS
 from esb.features.tables import rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.requests import MissingRequest

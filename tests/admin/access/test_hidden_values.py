@@ -28,7 +28,7 @@ from esb.auth.auths import new_key
 from esb.cli import esb
 from esb.config.loader import load
 from esb.features.drafts.editing import open_file
-from esb.features.replay.endpoints import show_replay, start_replay
+from esb.features.replay.handlers import show_replay, start_replay
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness
 

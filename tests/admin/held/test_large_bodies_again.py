@@ -13,7 +13,7 @@ from support.waiting import until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.held.dead_letter_commands import edit_held, release_held
-from esb.features.replay.endpoints import preview_replay, show_replay, start_replay
+from esb.features.replay.handlers import preview_replay, show_replay, start_replay
 from esb.testing.harness import Harness, open_harness
 
 LARGE = b'{"pay":"100.00","text":"%b"}' % (b"x" * 70_000)

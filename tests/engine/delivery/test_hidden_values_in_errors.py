@@ -16,7 +16,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.admin.messages.message_view import show_message
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
-from esb.features.replay.endpoints import preview_replay
+from esb.features.replay.handlers import preview_replay
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """

@@ -24,7 +24,7 @@ from esb.admin.store import message_queries
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.features.replay.endpoints import preview_replay, show_replay, start_replay, stop_replay
+from esb.features.replay.handlers import preview_replay, show_replay, start_replay, stop_replay
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
 

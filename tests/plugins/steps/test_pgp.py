@@ -28,7 +28,7 @@ from esb.admin.held.dead_letter_commands import list_held
 from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries
 from esb.features.alerts.figures import read_certificates
-from esb.features.replay.endpoints import preview_replay
+from esb.features.replay.handlers import preview_replay
 from esb.testing.harness import Harness, open_harness, write_config
 from esb.testing.plugin_checks import check_shipped
 

@@ -20,7 +20,7 @@ from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes
 from esb.features.canary import canary_control
-from esb.features.replay.endpoints import preview_replay
+from esb.features.replay.handlers import preview_replay
 from esb.keys import parse_keys
 from esb.testing.harness import Harness, open_harness, write_config
 

@@ -14,7 +14,7 @@ from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Family, Member
 from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
-from esb.features.replay import replay_runs
+from esb.features.replay import records
 
 _REQUESTS = ("view payloads", "refused login", "refused request")
 """The kinds of records whose object has the path of a request, such as `/trace/KEY`."""
@@ -71,7 +71,7 @@ def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:
     answered = db.execute("SELECT id, messages FROM awaited WHERE reason <> ''").fetchall()
     named = [(ERASED, name) for name, messages in answered if any(uid in uids for uid in messages.split())]
     db.executemany("UPDATE awaited SET reason = ? WHERE id = ?", named)
-    replay_runs.replace_reasons(transaction, uids, ERASED)
+    records.replace_reasons(transaction, uids, ERASED)
 
 
 def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collection[str], actor: str) -> int:

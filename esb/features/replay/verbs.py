@@ -30,7 +30,7 @@ from esb.cli.terminal import print_line
 from esb.cli.waiting_update import print_report, request_report
 from esb.config.model import Config
 from esb.features.replay.commands import follow_replay, print_progress
-from esb.features.replay.replay_trials import (
+from esb.features.replay.trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     VERDICT_WORDS,

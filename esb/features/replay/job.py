@@ -26,10 +26,10 @@ from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
-from esb.features.replay import replay_runs
+from esb.features.replay import records
+from esb.features.replay.records import Phase, ReplayRun, Setback
 from esb.features.replay.replay_members import has_failed_elsewhere, has_other_members
-from esb.features.replay.replay_runs import Phase, ReplayRun, Setback
-from esb.features.replay.replay_trials import check_through, is_sent, targets_of
+from esb.features.replay.trials import check_through, is_sent, targets_of
 
 log = logging.getLogger("esb.admin")
 
@@ -110,7 +110,7 @@ class ReplayJob:
     async def _save_end(self, end: _Ended) -> bool:
         try:
             await self._control.access.commit(
-                partial(replay_runs.end_run, name=self._run.name, phase=end.phase, note=end.note)
+                partial(records.end_run, name=self._run.name, phase=end.phase, note=end.note)
             )
         except EsbError:  # the store reports its own trouble
             return False
@@ -132,7 +132,7 @@ class ReplayJob:
         clock, name = self._bus.clock, self._run.name
         while has_other_members(self._bus):
             await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
-            own = await self._control.query(replay_runs.read_run, name)
+            own = await self._control.query(records.read_run, name)
             if own is None or own.phase != "running" or await has_failed_elsewhere(self._bus, name):
                 raise _Ended("stopped")
             if clock.now() >= moment:
@@ -169,7 +169,7 @@ class ReplayJob:
         }
         messages, skipped = [item.id for item in ready if not item.target], len(items) - len(ready)
         sent = await control.access.commit(
-            lambda transaction: replay_runs.send_step(transaction, self._run.name, deliveries, messages, skipped)
+            lambda transaction: records.send_step(transaction, self._run.name, deliveries, messages, skipped)
         )
         if sent is None:
             raise _Ended("stopped")
@@ -189,7 +189,7 @@ class ReplayJob:
         failed, late = list(_failures(troubles).values()), [item for item in troubles.values() if not item.reason]
         if sent:
             await self._control.access.commit(
-                lambda transaction: replay_runs.count_outcomes(
+                lambda transaction: records.count_outcomes(
                     transaction, self._run.name, len(sent) - len(troubles), failed[:MAX_SETBACKS], late[:MAX_SETBACKS]
                 )
             )

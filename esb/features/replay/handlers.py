@@ -45,10 +45,10 @@ from esb.admin.request_types import (
 )
 from esb.admin.serializers import WithNext, format_time
 from esb.engine.bus import Bus
-from esb.features.replay import replay_runs
-from esb.features.replay.replay_job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
-from esb.features.replay.replay_runs import ReplayRun
-from esb.features.replay.replay_trials import (
+from esb.features.replay import records
+from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
+from esb.features.replay.records import ReplayRun
+from esb.features.replay.trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     TrialJson,
@@ -121,7 +121,7 @@ class ReplayJson(TypedDict):
     started: Earliest[str]
     last: Latest[str]
     selected: int
-    phase: Annotated[replay_runs.Phase, partial(min, key=get_args(replay_runs.Phase).index)]
+    phase: Annotated[records.Phase, partial(min, key=get_args(records.Phase).index)]
     note: str
     replayed: int
     succeeded: int
@@ -205,7 +205,7 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
     wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
     command = f"esb replays show {name}"
-    if known := await control.query(replay_runs.read_run, name):
+    if known := await control.query(records.read_run, name):
         return {"name": name, "next": command, "selected": known.selected}
     async with open_planning(control, through):
         items = await control.query(select_items, request, MAX_ROWS)
@@ -218,7 +218,7 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     )  # fmt: skip
     pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
     job = ReplayJob(control, run, items, pace)
-    if len(items) > 0 and await control.access.commit(partial(replay_runs.begin_run, run=run)):
+    if len(items) > 0 and await control.access.commit(partial(records.begin_run, run=run)):
         bus.tasks.start(job.run(), name=f"replay {name}")
     return {"name": name, "next": command, "selected": len(items)}
 
@@ -247,7 +247,7 @@ def _share(bus: Bus, own: int, total: int | None) -> float:
 async def list_replays(control: ControlBus, request: NoParameters) -> ReplayList:
     """The replays with their progress."""
     redactor = await control.redactor({}, "")
-    return {"replays": [_run_json(control, run, redactor) for run in await control.query(replay_runs.read_runs)]}
+    return {"replays": [_run_json(control, run, redactor) for run in await control.query(records.read_runs)]}
 
 
 async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
@@ -258,12 +258,12 @@ async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
 async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
     """Stops a replay: nothing more is sent. Items that were sent are still delivered. Raises NotFound."""
     run, action = await _find_run(control, request), parse_action(request, "stop replay")
-    stopped = await control.access.commit(partial(replay_runs.stop_run, name=run.name, act=action))
+    stopped = await control.access.commit(partial(records.stop_run, name=run.name, act=action))
     return {"stopped": int(stopped), "next": f"esb replays show {run.name}"}
 
 
 async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
-    run = await control.query(replay_runs.read_run, request["name"])
+    run = await control.query(records.read_run, request["name"])
     if run is None:
         raise NotFound(f"there is no replay {request['name']!r:.60}")
     return run
