@@ -21,7 +21,6 @@ from esb.config.loader import load
 from esb.config.model import Config, RouteSpec
 from esb.engine.bus import Bus, open_bus
 from esb.engine.delivery.lane import Lane
-from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.maintenance import MAINTENANCE_INTERVAL_S
 from esb.engine.reload import switch_config
 from esb.engine.staged.store.aggregates import read_open_groups
@@ -269,7 +268,7 @@ class Harness:
         """Whether nothing is in progress at this moment. `settled` waits until that stays so."""
         bus = self.bus
         parts = (bus.store, bus.staged, bus.subscriptions, bus.watchdog, bus.canary)
-        if not all(part.is_idle for part in parts):
+        if bus.store.is_reading or not all(part.is_idle for part in parts):
             return False
         return all(lane.is_idle and _is_lane_idle(lane) for lane in self.bus.outbound.lanes.values())
 
@@ -314,11 +313,8 @@ class Harness:
 
 
 def _is_lane_idle(lane: Lane) -> bool:
-    """Whether the lane reads nothing, and every delivery that it has read is in progress or waits for the end of a
-    pause."""
-    window = lane.queue
-    reading = (isinstance(window, PrefetchWindow) and window.reading) or lane.outcomes.outage.is_reading
-    return not reading and (lane.flow.pause is not None or window.in_memory <= lane.waiting_for_batch)
+    """Whether every delivery that the lane has read is in progress or waits for the end of a pause."""
+    return lane.flow.pause is not None or lane.queue.in_memory <= lane.waiting_for_batch
 
 
 def with_doubles(config: Config, doubles: Mapping[str, Double]) -> Config:

@@ -44,7 +44,6 @@ class OutageMonitor:
 
     def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
         self.is_open = False
-        self.is_reading = False
         self._settings = settings
         self._target = settings.spec.name
         self._queue = queue
@@ -118,12 +117,9 @@ class OutageMonitor:
         """Opens the circuit if an earlier lane has left retries that it had put off."""
         if not self._store.has_waiting(self._target):
             return
-        now, self.is_reading = self._clock.now(), True
-        try:
-            if await self._store.read(early_retries.next_deferred, self._target, now) is not None:
-                self.is_open, self._failures, self._began_at = True, 1, now
-        finally:
-            self.is_reading = False
+        now = self._clock.now()
+        if await self._store.read(early_retries.next_deferred, self._target, now) is not None:
+            self.is_open, self._failures, self._began_at = True, 1, now
 
     async def _step(self) -> None:
         self._changed.clear()

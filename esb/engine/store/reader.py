@@ -143,6 +143,7 @@ class Readers:
         self._engine: aiosqlite.Connection | None = None
         self._operators: aiosqlite.Connection | None = None
         self._engine_may_read, self._operators_may_read = asyncio.Event(), asyncio.Event()
+        self.queries_in_progress = 0
 
     async def open(self) -> None:
         """Opens both. While one is open, SQLite does not remove the -wal file, whatever happens to the writer."""
@@ -174,11 +175,14 @@ class Readers:
     ) -> T:
         """Runs a query for lanes and planning. All that it reads is of one moment."""
         assert self._engine is not None
-        await self._engine_may_read.wait()
+        self.queries_in_progress += 1
         try:
+            await self._engine_may_read.wait()
             return await run_in_thread(self._engine, _in_read_transaction(query, *arguments, **named))
         except sqlite3.Error as error:
             raise as_store_error(error, self._file) from error
+        finally:
+            self.queries_in_progress -= 1
 
     async def with_reader(self, query: Callable[[Reader], T], *, seconds: float = QUERY_TIMEOUT_S) -> T:
         """Runs an admin query. Raises Busy when it takes longer than `seconds`."""
@@ -191,11 +195,14 @@ class Readers:
             finally:
                 db.set_progress_handler(None, 0)
 
-        await self._operators_may_read.wait()
+        self.queries_in_progress += 1
         try:
+            await self._operators_may_read.wait()
             return await run_in_thread(self._operators, answer)
         except sqlite3.Error as error:
             raise _as_query_error(error, self._file) from error
+        finally:
+            self.queries_in_progress -= 1
 
     async def close(self) -> None:
         """Closes both connections and ends their threads, also when it is cancelled."""

@@ -212,6 +212,11 @@ class Store:
         """Whether nothing is being written and nothing waits to be written."""
         return self._writer.is_idle
 
+    @property
+    def is_reading(self) -> bool:
+        """Whether a query runs or waits for its connection."""
+        return self._readers.queries_in_progress > 0
+
     def write(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
         """Runs a function in a transaction of its own. The future gives its result once that is on disk."""
         return self._writer.enqueue_transaction(call)

@@ -1,0 +1,35 @@
+"""The harness knows when its bus is at work."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+from support.small_configs import BEGIN
+from support.waiting import TIMEOUT_S, until
+
+from esb.testing.harness import open_harness
+
+CONFIG = BEGIN + '[route.orders]\nfrom = { http = "POST /orders" }\nto = ["erp"]\n'
+
+
+@pytest.mark.parametrize("is_for_admin", [False, True])
+async def test_a_bus_is_not_idle_until_a_read_has_ended_even_with_an_error(is_for_admin: bool) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def slow_query(db: object) -> None:
+        has_begun.set()
+        may_end.wait(TIMEOUT_S)
+        raise LookupError
+
+    async with open_harness(CONFIG) as harness:
+        await harness.settled()
+        store = harness.bus.store
+        read = asyncio.ensure_future(store.query(slow_query) if is_for_admin else store.read(slow_query))
+        await until(has_begun.is_set)
+        was_idle = harness.is_idle
+        may_end.set()
+        await harness.settled()
+        assert not was_idle
+        assert isinstance(read.exception(), LookupError)
