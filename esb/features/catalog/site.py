@@ -7,7 +7,11 @@ import re
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC
+from itertools import chain, islice
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.export import export_contract
@@ -15,15 +19,121 @@ from esb.config.contracts.versions import VersionedContract
 from esb.config.model import Config, RouteSpec
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
-from esb.features.catalog.contract_fields import MAX_FIELDS, list_fields
 from esb.features.catalog.error_handling import describe_outcome, list_route_rules, list_target_rules
 from esb.features.catalog.inventory import RouteEntry, build_inventory, list_routes, without_logins
-from esb.features.catalog.picture import BOX_HEIGHT, BOX_WIDTH, Box, Picture, lay_out
 from esb.features.page.rendering import read_static_files, render
+
+BOX_WIDTH: Final = 208
+BOX_HEIGHT: Final = 52
+_COLUMN_PITCH: Final = 264
+_ROW_PITCH: Final = 68
+
+MAX_FIELDS: Final = 500
+_LIMITS: Final = ("enum", "const", "format", "pattern", "minimum", "maximum", "minLength", "maxLength", "minItems")
 
 GENERATOR: Final = '<meta name="generator" content="esb catalog">'
 """Each page has this line."""
 STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
+
+
+class Box(Struct, frozen=True):
+    """One part of the picture. `kind` is source, route, case, target or end. `to` are the names of the boxes in later
+    columns that it leads to."""
+
+    name: str
+    kind: str
+    title: str
+    about: str = ""
+    to: Sequence[str] = ()
+
+
+class Picture(Struct, frozen=True):
+    """`boxes` have the position of their upper left corner, `lines` are paths of SVG."""
+
+    width: int
+    height: int
+    boxes: Sequence[tuple[Box, int, int]]
+    lines: Sequence[str]
+
+
+def lay_out(columns: Sequence[Sequence[Box]]) -> Picture:
+    """Centres each column that has boxes, and connects them."""
+    columns = [column for column in columns if column]
+    rows = max(map(len, columns))
+    boxes = [
+        (box, 1 + left * _COLUMN_PITCH, 1 + (2 * row + rows - len(column)) * _ROW_PITCH // 2)
+        for left, column in enumerate(columns)
+        for row, box in enumerate(column)
+    ]
+    places = {box.name: (x, y) for box, x, y in boxes}
+    lines = [_connect(x + BOX_WIDTH, y, *places[name]) for box, x, y in boxes for name in box.to]
+    return Picture(
+        (len(columns) - 1) * _COLUMN_PITCH + BOX_WIDTH + 2, (rows - 1) * _ROW_PITCH + BOX_HEIGHT + 2, boxes, lines
+    )
+
+
+def _connect(left: int, top: int, right: int, bottom: int) -> str:
+    """A curve between the middles of two boxes, with the head of an arrow."""
+    start, end, middle = top + BOX_HEIGHT // 2, bottom + BOX_HEIGHT // 2, (left + right) // 2
+    return f"M{left} {start}C{middle} {start} {middle} {end} {right - 8} {end}h7m-5 -4l5 4l-5 4"
+
+
+class Field(Struct, frozen=True):
+    """One field, with its path from the body."""
+
+    path: str
+    type: str
+    is_required: bool
+    rules: str
+    about: str
+
+
+def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
+    """The first fields of a schema. `schemas` are its referenced schemas, by name."""
+    return list(islice(_fields_below(schema, "", {"components": {"schemas": schemas}}, frozenset()), MAX_FIELDS))
+
+
+def _fields_below(schema: Any, path: str, root: Mapping[str, Any], seen: frozenset[str]) -> Iterator[Field]:
+    schema, seen = _resolve(schema, root, seen)
+    for name, inner in schema.get("properties", {}).items():
+        found, place = _resolve(inner, root, seen)[0], f"{path}.{name}".removeprefix(".")
+        rules = "; ".join(f"{key} {_join(found[key], ', ')}" for key in _LIMITS if key in found)
+        is_required = name in schema.get("required", ())
+        yield Field(place, _join(found.get("type", ""), " or "), is_required, rules, found.get("description", ""))
+        yield from _fields_below(inner, place, root, seen)
+    if "items" in schema:
+        yield from _fields_below(schema["items"], f"{path}[]", root, seen)
+    for inner in schema.get("allOf", ()):
+        yield from _fields_below(inner, path, root, seen)
+    forms = (*schema.get("anyOf", ()), *schema.get("oneOf", ()))
+    yield from _merge_forms([list(islice(_fields_below(inner, path, root, seen), MAX_FIELDS)) for inner in forms])
+
+
+def _merge_forms(forms: list[list[Field]]) -> Iterator[Field]:
+    """The fields of alternatives, each once. It is required when all alternatives with fields require it."""
+    by_path: dict[str, list[Field]] = {}
+    for field in chain(*forms):
+        by_path.setdefault(field.path.replace("[]", ""), []).append(field)
+    for same in by_path.values():
+        yield replace(same[0], is_required=sum(field.is_required for field in same) >= sum(map(bool, forms)))
+
+
+def _resolve(schema: Any, root: Mapping[str, Any], seen: frozenset[str]) -> tuple[Mapping[str, Any], frozenset[str]]:
+    """The schema with its references resolved. A schema that contains itself is followed once."""
+    if not isinstance(schema, Mapping):
+        return {}, seen
+    reference = schema.get("$ref")
+    if not isinstance(reference, str) or reference in seen:
+        return schema, seen
+    found: Any = root
+    for key in reference.split("/")[1:]:
+        found = found.get(key) if isinstance(found, Mapping) else None
+    inner, seen = _resolve(found, root, seen | {reference})
+    return {**inner, **schema}, seen
+
+
+def _join(value: Any, separator: str) -> str:
+    return separator.join(map(str, value)) if isinstance(value, list) else str(value)
 
 
 def page_name(kind: str, name: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from difflib import SequenceMatcher
 from typing import Final
 
 from msgspec.structs import replace
@@ -27,11 +28,29 @@ from esb.features.drafts.draft import (
     save_draft,
 )
 from esb.features.drafts.requests import FormRequest, OpenRequest, RevisionRequest, SaveRequest
-from esb.features.drafts.text.line_merge import merge_lines
 from esb.features.drafts.viewing import DraftSummary, summarize
 
 MAX_TEXT_CHARS: Final = 1_000_000
 MAX_DRAFTS_OF_PERSON: Final = 50
+
+
+def merge_lines(base: str, first: str, second: str) -> str:
+    """The text with both changes. Raises ValueError when they touch the same line."""
+    old = base.splitlines(keepends=True)
+    edits = {
+        (start, stop, "".join(new[low:high]))
+        for new in (first.splitlines(keepends=True), second.splitlines(keepends=True))
+        for tag, start, stop, low, high in SequenceMatcher(None, old, new).get_opcodes()
+        if tag != "equal"
+    }
+    parts: list[str] = []
+    end = 0
+    for start, stop, text in sorted(edits):
+        if parts and start <= end:
+            raise ValueError(f"both have changed the text at line {start + 1}")
+        parts += [*old[end:start], text]
+        end = stop
+    return "".join([*parts, *old[end:]])
 
 
 async def _begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:

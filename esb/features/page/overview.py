@@ -1,4 +1,4 @@
-"""The first page: problems, then all routes and targets."""
+"""The first page: problems, then all routes and targets. Each of the two lists has a page too."""
 
 from __future__ import annotations
 
@@ -12,11 +12,28 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.request_parsing import KINDS
-from esb.features.page.figures import Overview, build_overview, filter_rows
+from esb.features.page.figures import Overview, Row, build_overview, filter_rows
 from esb.features.page.problems import Problem, list_problems
 from esb.features.page.visit import Visit
 
 ROWS_OF_PAGE: Final = 50
+
+
+async def list_routes(visit: Visit) -> web.Response:
+    overview = await read_overview(visit)
+    return _render_rows(visit, overview, "routes", overview.routes)
+
+
+async def list_targets(visit: Visit) -> web.Response:
+    overview = await read_overview(visit)
+    return _render_rows(visit, overview, "targets", overview.targets)
+
+
+def _render_rows(visit: Visit, overview: Overview, kind: str, rows: Sequence[Row]) -> web.Response:
+    text = visit.request.query.get("filter", "")
+    rows = filter_rows(rows, text)
+    paging = parse_paging(visit.request.query.get(kind, ""), len(rows), ROWS_OF_PAGE)
+    return visit.render("part_list.html", status=overview.status, kind=kind, rows=rows, text=text, paging=paging)
 
 
 class Paging(Struct, frozen=True):

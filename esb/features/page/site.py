@@ -18,18 +18,15 @@ from esb.admin.api.problem_responses import error_response
 from esb.admin.request_parsing import NotFound
 from esb.errors import EsbError
 from esb.features.page import (
-    audit,
     bus_map,
     configuration,
     held,
     held_item,
     help,
-    lists,
     message,
     overview,
     playground,
     route,
-    search,
     system,
     target,
     waiting_update,
@@ -47,12 +44,12 @@ from esb.features.page.visit import Notice, Refused, Visit
 
 PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
-    Page("GET", "/ui/routes", lists.list_routes, is_live=True),
-    Page("GET", "/ui/targets", lists.list_targets, is_live=True),
+    Page("GET", "/ui/routes", overview.list_routes, is_live=True),
+    Page("GET", "/ui/targets", overview.list_targets, is_live=True),
     Page("GET", "/ui/help", help.show_search),
     Page("GET", "/ui/help/{path:.*}", help.show_page),
     Page("GET", "/ui/map", bus_map.show_map, is_live=True),
-    Page("GET", "/ui/messages", search.show_search),
+    Page("GET", "/ui/messages", message.show_search),
     Page("GET", "/ui/messages/{id}", message.show_message),
     Page("POST", "/ui/messages/{id}", message.show_unmasked),
     Page("GET", "/ui/playground", playground.show_playground),
@@ -83,7 +80,7 @@ PAGES: Final = (
     Page("POST", "/ui/config/rollback/{table}", configuration.roll_back),
     Page("GET", "/ui/system", system.show_system),
     Page("GET", "/ui/system/log", system.show_log),
-    Page("GET", "/ui/audit", audit.show_audit, is_live=True),
+    Page("GET", "/ui/audit", system.show_audit, is_live=True),
 )
 MENU: Final = (
     MenuEntry("Overview", "/", "overview", rank=10),

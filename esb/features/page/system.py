@@ -1,15 +1,74 @@
-"""The pages of the system: nodes, stores, counters and plugins, and the log."""
+"""The pages of the system: nodes, stores, counters and plugins, the log, and the journal of actions."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from aiohttp import web
 
 from esb.admin.monitoring.recent_log import MAX_LINES
+from esb.admin.serializers import format_time
+from esb.features.page.formats import to_seconds
 from esb.features.page.overview import read_problems_of
+from esb.features.page.rendering import command, url
+from esb.features.page.time_fields import with_offset
 from esb.features.page.visit import Visit
+from esb.message.ids import UID_PATTERN
 from esb.plugin.registry import is_shipped_file
+
+PAGE_ROWS: Final = 100
+SAME_ACTION_S: Final = 5.0
+"""Each worker and node records an action at its own moment."""
+_FLAGS: Final = {"who": "--who", "what": "--what", "q": "--text", "since": "--since", "until": "--until"}
+
+Action = Mapping[str, Any]
+
+
+def fold_repeats(actions: Sequence[Action]) -> list[dict[str, Any]]:
+    """One row for equal actions that follow each other closely, with their number in `records`."""
+    rows: list[dict[str, Any]] = []
+    for item in actions:
+        is_same = bool(rows) and all(rows[-1][key] == item[key] for key in ("actor", "what", "object", "why"))
+        if is_same and abs(to_seconds(rows[-1]["at"]) - to_seconds(item["at"])) <= SAME_ACTION_S:
+            rows[-1]["records"] += 1
+        else:
+            rows.append({**item, "records": 1})
+    return rows
+
+
+def describe_object(text: str) -> tuple[str, str]:
+    """The displayed object of an action, and the address of its page; "" where it has none."""
+    kind, _, name = text.partition(" ")
+    if kind == "plan":
+        return f"plan {name[:12]}", "/ui/config"
+    if kind == "replay":
+        return text, url("/ui/replays", name)
+    if kind in ("route", "target") and name and " " not in name:
+        return text, url(f"/ui/{kind}s", name)
+    found = UID_PATTERN.findall(text)
+    return text, url("/ui/messages", found[0]) if len(found) == 1 else ""
+
+
+async def show_audit(visit: Visit) -> web.Response:
+    query, zone = visit.request.query, visit.site.zone()
+    typed = {name: query.get(name, "").strip() for name in _FLAGS}
+    filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
+    before = query.get("before", "")
+    found = await visit.get("/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1)
+    actions, rest = found["actions"][:PAGE_ROWS], found["actions"][PAGE_ROWS:]
+    # Times are given to the millisecond and `until` is exclusive: a row may be on two pages, but is never left out.
+    older = url("/ui/audit", **typed, before=format_time(to_seconds(rest[0]["at"]) + 0.0015)) if rest else ""
+    return visit.render(
+        "audit.html",
+        found=found,
+        rows=[{**row, "shown": describe_object(row["object"])} for row in fold_repeats(actions)],
+        typed=typed,
+        older=older,
+        is_first=not before,
+        line=command("actions", *(word for name, value in filters.items() if value for word in (_FLAGS[name], value))),
+    )
 
 
 async def show_system(visit: Visit) -> web.Response:

@@ -6,7 +6,7 @@ import asyncio
 from base64 import b64encode
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TypedDict
+from typing import Final, Literal, TypedDict
 
 import msgspec
 
@@ -17,17 +17,42 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import rights, table_history
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
-from esb.features.tables.files.downloads import MEDIA_TYPES, write_download
+from esb.features.tables.files.reading import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
+from esb.features.tables.files.rewriting import quote_cell
 from esb.features.tables.members import ask_members
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
 from esb.features.tables.table import Table
+from esb.message.csv_formulas import guard_cell
+from esb.plugin.on_demand import table_writer
+
+Format = Literal["csv", "xlsx"]
+MEDIA_TYPES: Final = {
+    "csv": "text/csv",
+    "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+}
+_DELIMITERS: Final = frozenset(",;\t|")
+"""A spreadsheet may split at any of them, so a cell that contains one gets quotes."""
+
+
+def write_download(own: CsvFile, format: Format, rows: Sequence[Sequence[str]] | None = None) -> bytes:
+    """The table, or these rows under its header. Raises DecodeError."""
+    rows = [record.cells for record in own.rows] if rows is None else rows
+    if format == "xlsx":
+        with refusing_as_decode_error():
+            return bytes(table_writer(WORKBOOK_SUFFIX).write_table(sheet_name(own), own.columns, rows))
+    delimiter = own.delimiter if own.delimiter in _DELIMITERS else ","
+    lines = [
+        delimiter.join([quote_cell(guard_cell(cell), ",", always=not _DELIMITERS.isdisjoint(cell)) for cell in row])
+        for row in (own.columns, *rows)
+    ]
+    return "\r\n".join([*lines, ""]).encode("utf-8-sig")  # Excel recognises UTF-8 only by the mark
 
 
 class RowUse(TypedDict):

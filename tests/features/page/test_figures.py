@@ -17,8 +17,8 @@ from esb.admin.api.merge_responses import merge_values
 from esb.admin.store.route_figures import read_oldest_open
 from esb.clock import VirtualClock
 from esb.features.page import formats
+from esb.features.page.bus_map import spread
 from esb.features.page.figures import read_rates
-from esb.features.page.map_layout import spread
 
 CONFIG = """
 esb = 1

@@ -17,8 +17,8 @@ from support.page_bus import PageBus, check_accessibility, open_page_bus, open_t
 from support.users import USERS, bearer, user_section
 
 from esb.features.page import completion
-from esb.features.page.error_links import link_error_codes
-from esb.features.page.manual import list_files, read_sections, render_page
+from esb.features.page.completion import link_error_codes
+from esb.features.page.help import list_files, read_sections, render_page
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -17,8 +17,8 @@ from support.users import USERS, bearer, user_section
 from esb.admin.store import message_queries
 from esb.config.sections.config_files import ConfigFiles
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.features.page.audit import PAGE_ROWS, fold_repeats
 from esb.features.page.configuration import SECTIONS_OF_PAGE
+from esb.features.page.system import PAGE_ROWS, fold_repeats
 from esb.features.page.target import estimate_end
 from esb.testing.pytest_plugin import Peer
 

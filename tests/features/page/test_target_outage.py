@@ -12,7 +12,7 @@ from support.wrong_plant import open_plant
 
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.errors import Throttled
-from esb.features.page.backlog_chart import draw_backlog
+from esb.features.page.target import draw_backlog
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

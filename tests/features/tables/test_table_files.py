@@ -10,9 +10,9 @@ import xlsxwriter
 
 from esb.config.sections.csv_file import FileForm
 from esb.errors import DecodeError
-from esb.features.tables.files.downloads import write_download
 from esb.features.tables.files.reading import read_table, read_upload
 from esb.features.tables.files.rewriting import rewrite_table
+from esb.features.tables.views import write_download
 
 ODD = [
     "=1+1",

@@ -1,1 +1,1 @@
-"""The files of tables as bytes: reading uploads, writing downloads, and rewriting a file with new rows."""
+"""The files of tables as bytes: reading uploads, and rewriting a file with new rows."""
