@@ -8,20 +8,25 @@ from pathlib import Path
 from typing import Any
 
 import click
-from click.core import ParameterSource
 
 from esb.admin.messages.message_words import format_failure
 from esb.admin.messages.next_steps import next_list_command
-from esb.admin.request_parsing import selection_command
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.selection import change_fields, read_dead_letters, require_selection, selection_fields, selection_options
+from esb.cli.selection import (
+    change_fields,
+    read_dead_letters,
+    require_selection,
+    run_action,
+    selection_fields,
+    selection_options,
+)
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
-from esb.features.replay.verbs import ReplayOptions, replay_options, run_replay
+from esb.features.replay.verbs import replay_command
 from esb.redaction import printable
 
 
@@ -117,7 +122,7 @@ def release_command(kind: str) -> click.Command:
     def released(context: click.Context, /, file: Path | None, as_json: bool, **selection: Any) -> None:
         """Send the items again with the same ID, so that the target still recognizes duplicates. The first 500 are sent
         at once, the others at 100 per second (`esb now TARGET` sends all of them)."""
-        _run_action(
+        run_action(
             file or context.obj,
             as_json,
             "/held/{kind}/release",
@@ -140,7 +145,7 @@ def discard_command(kind: str) -> click.Command:
     def discarded(context: click.Context, /, file: Path | None, as_json: bool, reason: str, **selection: Any) -> None:
         """Discard the items, with a reason. They are not sent."""
         request = {"kind": kind, "reason": reason, **change_fields(**selection)}
-        _run_action(file or context.obj, as_json, "/held/{kind}/discard", request, "discarded")
+        run_action(file or context.obj, as_json, "/held/{kind}/discard", request, "discarded")
 
     return discarded
 
@@ -174,57 +179,6 @@ def waive_command(kind: str) -> click.Command:
         print_next(response)
 
     return waived
-
-
-def replay_command(kind: str) -> click.Command:
-    """`esb dead replay`."""
-
-    release = "esb dead replay --target erp; " if kind == "dead" else ""
-
-    @click.command("replay", epilog=f"Example: {release}esb {kind} replay --all --diff")
-    @selection_options
-    @click.option(
-        "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."
-    )
-    @replay_options
-    @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
-    @config_option
-    @json_option
-    @click.pass_context
-    def replayed(
-        context: click.Context, /, file: Path | None, as_json: bool, delivered: bool, through: str | None, diff: bool,
-        rate: str, wait: str, why: str, **selection: Any,
-    ) -> None:  # fmt: skip
-        """Release items for one target. Targets that already have the message do not get it again, unless --delivered
-        is set.
-
-        With --through the messages are planned again. With --through or --rate they are sent slowly at first, and
-        sending stops when one fails again. --diff only shows the old error and the new output."""
-        has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
-        if delivered and (through or diff or has_rate):
-            unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
-            print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
-        elif has_rate and not (through or diff) and not call_api(file or context.obj, "GET", "/status")["running"]:
-            print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
-            has_rate = False
-        if through or diff or (has_rate and not delivered):
-            require_selection(selection)
-            request = {"kind": kind, **selection_fields(**selection)}
-            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why)
-            run_replay(file or context.obj, request, options, as_json, selection_command(request, "replay"))
-            return
-        request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
-        _run_action(file or context.obj, as_json, "/held/{kind}/release", request, "released")
-
-    return replayed
-
-
-def _run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
-    response = call_api(file, "POST", path, request)
-    print_response(response, as_json, lambda result: print_line(f"{result[word]} {word}"))
-    if not response[word] and (request.get("ids") or request.get("group")):
-        raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
-    print_next(response)
 
 
 def _describe_none(kind: str, names: Sequence[str] | None) -> str:

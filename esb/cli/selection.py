@@ -9,6 +9,9 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
+from esb.cli.dead_letters import _describe_none
+from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.terminal import print_line
 
 _SELECTION_OPTIONS = (
     click.argument("names", metavar="[ID]...", nargs=-1),
@@ -82,3 +85,11 @@ def read_dead_letters(
             after = response["after"]
             if after is None:
                 break
+
+
+def run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
+    response = call_api(file, "POST", path, request)
+    print_response(response, as_json, lambda result: print_line(f"{result[word]} {word}"))
+    if not response[word] and (request.get("ids") or request.get("group")):
+        raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
+    print_next(response)

@@ -42,7 +42,7 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_
 
 
 def _render_html(file: Path | None, response: Any) -> str:
-    from esb.features.page.status_file import render_status_file
+    from esb.features.page.commands import render_status_file
 
     held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
     recounted = {**response, "totals_balance": call_api(file, "GET", "/account")["balanced"]}

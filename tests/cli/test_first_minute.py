@@ -21,7 +21,7 @@ from support.waiting import block_until
 from yarl import URL
 
 from esb.admin.access.sign_in_links import LINK_S, SignInLinks
-from esb.admin.api.addresses import page_address
+from esb.admin.api.addresses import open_local_port, page_address
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import begin
 from esb.admin.monitoring.metrics import Metrics
@@ -30,7 +30,6 @@ from esb.cli.config_files import load_config
 from esb.config.credentials import hash_key
 from esb.config.locations import save_last_good
 from esb.engine.bus import Bus, open_bus
-from esb.features.page.local_page import open_local_port
 
 LINK = re.compile(r"http://127\.0\.0\.1:\d+/login\?once=\w{32}")
 

@@ -34,7 +34,7 @@ FILES_WITH_TABLES = (
     "esb/config/sections/windows.py",
     "esb/config/policies/opening_hours.py",
     "esb/config/stored_tables.py",
-    "esb/cli/top_view.py",
+    "esb/features/page/top_view.py",
     "esb/config/lint/table_columns.py",
     "esb/config/sections/case_file.py",
     "esb/config/sections/csv_file.py",

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.engine.store.sqlite.locations import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
+
+log = logging.getLogger("esb.admin")
 
 Address = Path | str
 """The path of a Unix socket, or HOST:PORT."""
@@ -21,6 +25,21 @@ JOURNAL_PATH = "/worker/journal"
 """Takes a record from a supervisor, or from a command that has read the store itself. Only on the socket."""
 LINK_PATH = "/page/link/{actor}"
 """The path that gives a link to the page. Only the socket in the data folder grants it."""
+
+
+def open_local_port(config: Config) -> socket.socket:
+    """Listens on the port of the last run, so that bookmarks stay right, or else on any free one."""
+    last = read_local_port(config)
+    try:
+        listener = socket.create_server((LOCAL_HOST, last))
+    except OSError:
+        listener = socket.create_server((LOCAL_HOST, 0))
+    if (port := listener.getsockname()[1]) != last:
+        try:
+            (config.data_folder / PORT_FILE).write_text(f"{port}\n")
+        except OSError as error:
+            log.warning("the port of the page cannot be saved, so that links in notifications miss it: %s", error)
+    return listener
 
 
 def admin_addresses(config: Config) -> list[Address]:

@@ -48,6 +48,7 @@ from esb.admin.api.addresses import (
     Address,
     admin_addresses,
     format_address,
+    open_local_port,
     page_address,
     short_socket_path,
 )
@@ -68,7 +69,6 @@ from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.alerts.gauges import read_details
-from esb.features.page.local_page import open_local_port
 from esb.hooks import call_hook, esb_serve
 from esb.network.server_tls import ServerTls
 

@@ -18,8 +18,8 @@ from esb.admin.held.dead_letter_commands import (
     show_held,
     waive_rule,
 )
-from esb.admin.messages.send_again import send_message_again
 from esb.features.replay.handlers import list_replays, preview_replay, show_replay, start_replay, stop_replay
+from esb.features.replay.send_again import send_message_again
 
 HELD_ENDPOINTS: Final = (
     Endpoint(

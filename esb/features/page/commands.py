@@ -4,21 +4,35 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Mapping
+from datetime import tzinfo
 from pathlib import Path
+from time import time
 from typing import Any
 
 import click
 
 from esb.admin.api.addresses import LINK_PATH, page_address
+from esb.admin.serializers import to_plain
 from esb.cli.client import call_api, call_http
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response
 from esb.cli.terminal import current_user, print_line
 from esb.config.model import LOCAL_ADMIN, Config
+from esb.features.page.figures import Values, build_overview
+from esb.features.page.rendering import read_static_files, render
 
 log = logging.getLogger("esb")
 
 START_WAIT_S = 5.0
+
+
+def render_status_file(status: Values, traffic: Values, held: Mapping[str, Any], zone: tzinfo) -> str:
+    """HTML with its style sheet and without scripts. `held` has the response of `/held/{kind}` for each kind."""
+    now = time()
+    overview = build_overview(to_plain(status), traffic, {kind: found["groups"] for kind, found in held.items()}, now)
+    style = read_static_files()["style.css"].decode()
+    return render("status_file.html", now=now, zone=zone, overview=overview, held=held, style=style)
 
 
 @click.command(epilog="Example: esb page")

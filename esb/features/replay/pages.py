@@ -8,7 +8,6 @@ from typing import Final
 
 from aiohttp import web
 
-from esb.admin.messages.repeatable import list_repeatable
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import (
     MenuEntry,
@@ -19,7 +18,7 @@ from esb.features.page.page_part import (
 from esb.features.page.rendering import command, url
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.page.waiting_update import read_outdated
-from esb.features.replay.trials import DEFAULT_WAIT
+from esb.features.replay.trials import DEFAULT_WAIT, list_repeatable
 
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""

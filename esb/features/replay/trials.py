@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypedDict
@@ -25,6 +26,16 @@ VERDICT_WORDS: Final = {
     "untried": "cannot be planned again: not changed",
 }  # fmt: skip
 """The verdicts of a trial, in words."""
+
+
+def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
+    """The target of each delivery whose last round is delivered, by the id of that round. A dropped message has its
+    own id, and no target."""
+    if message["state"] == "dropped" and not message["deliveries"]:
+        return {} if re.search("^discarded|duplicate", message["reason"]) else {message["id"]: ""}
+    rounds = sorted(message["deliveries"], key=lambda item: (len(item["id"]), item["id"]))
+    last = {(item["target"], re.sub(r"(?<=.{38})\.r\d+$", "", item["id"])): item for item in rounds}
+    return {item["id"]: item["target"] for item in last.values() if item["state"] == "delivered"}
 
 
 class TrialJson(TypedDict):

@@ -15,17 +15,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
+from click.core import ParameterSource
 from msgspec import Struct
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.dry_run.failed_deliveries import check_runs
+from esb.admin.request_parsing import selection_command
 from esb.cli.client import call_api, load_reachable_config, record_view
 from esb.cli.config_files import load_config
-from esb.cli.local_time import read_typed_times
+from esb.cli.local_time import read_typed_times, with_local_times
 from esb.cli.message_names import read_names
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
-from esb.cli.send_again import send_again
+from esb.cli.selection import change_fields, require_selection, run_action, selection_fields, selection_options
 from esb.cli.terminal import print_line
 from esb.cli.waiting_update import print_report, request_report
 from esb.config.model import Config
@@ -39,6 +41,7 @@ from esb.features.replay.trials import (
     count_unstored,
     count_verdicts,
     is_sent,
+    list_repeatable,
     select_items,
     targets_of,
     trial_json,
@@ -56,6 +59,49 @@ MAX_DELIVERIES = 10_000
 """Deliveries in one replay."""
 MAX_SHOWN = 20
 """Deliveries that are printed."""
+
+
+def send_again(
+    file: Path | None, name: str, which: Mapping[str, Any], fields: Mapping[str, Any], as_json: bool
+) -> None:
+    """Sends the one delivery that an id or a key names, with `route` and `target` of `which`."""
+    if any(value for option, value in which.items() if option not in ("route", "target")):
+        raise CommandError("with an ID or a key, only --route and --target select", 2)
+    config, _ = load_reachable_config(file)
+    chosen = _choose(config, name, which["route"], which["target"])
+    response = call_api(config, "POST", "/send-again", {**fields, "id": chosen}, local=False)
+    if fields["dry"] and response["trial"]["sent"]:
+        response["next"] = f"esb messages replay {chosen} --through {fields['through']}"
+    print_response(response, as_json, _print_result)
+    print_next(response)
+
+
+def _choose(config: Config, name: str, route: str | None, target: str | None) -> str:
+    """Ends with 1 when nothing can be sent again, and with 2 when there is a choice."""
+    journeys = with_local_times(call_api(config, "GET", "/trace/{id}", {"id": name}, local=False))["journeys"]
+    if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):
+        return name
+    found = {
+        item: f"{f'to {to}' if to else 'dropped'}, route {message['route']}, accepted {message['accepted']}"
+        for message in journeys
+        for item, to in list_repeatable(message).items()
+        if route in (None, message["route"]) and target in (None, to)
+    }
+    if not found:
+        raise CommandError(f"nothing of it is delivered, or a repeat still waits: esb trace {shlex.quote(name)}", 1)
+    if len(found) > 1 and name not in found:
+        lines = "".join(f"\n  {item}  {about}" for item, about in found.items())
+        raise CommandError(f"nothing was sent: name one of these IDs, or add --target{lines}", 2)
+    return name if name in found else next(iter(found))
+
+
+def _print_result(response: Any) -> None:
+    print_line(f"{response['sent'][0]} is sent again" if response["sent"] else response["trial"]["id"])
+    is_same = response["trial"]["verdict"] == "same"
+    for line in ["same content as before"] if is_same else response["trial"]["details"]:
+        print_line(f"    {printable(line)}")
+    for halt in response["halts"]:
+        print_line(f"! it waits, because {halt['name']} accepts nothing now, {printable(halt['why'])}")
 
 
 class ReplayOptions(Struct, frozen=True):
@@ -374,3 +420,46 @@ def _print_outcome(response: Any) -> None:
             print_line(f"{response['had']} not changed: they are edited or sent, or could arrive twice or out of order")
         return
     print_progress(response)
+
+
+def replay_command(kind: str) -> click.Command:
+    """`esb dead replay`."""
+
+    release = "esb dead replay --target erp; " if kind == "dead" else ""
+
+    @click.command("replay", epilog=f"Example: {release}esb {kind} replay --all --diff")
+    @selection_options
+    @click.option(
+        "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."
+    )
+    @replay_options
+    @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+    @config_option
+    @json_option
+    @click.pass_context
+    def replayed(
+        context: click.Context, /, file: Path | None, as_json: bool, delivered: bool, through: str | None, diff: bool,
+        rate: str, wait: str, why: str, **selection: Any,
+    ) -> None:  # fmt: skip
+        """Release items for one target. Targets that already have the message do not get it again, unless --delivered
+        is set.
+
+        With --through the messages are planned again. With --through or --rate they are sent slowly at first, and
+        sending stops when one fails again. --diff only shows the old error and the new output."""
+        has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
+        if delivered and (through or diff or has_rate):
+            unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
+            print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
+        elif has_rate and not (through or diff) and not call_api(file or context.obj, "GET", "/status")["running"]:
+            print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
+            has_rate = False
+        if through or diff or (has_rate and not delivered):
+            require_selection(selection)
+            request = {"kind": kind, **selection_fields(**selection)}
+            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why)
+            run_replay(file or context.obj, request, options, as_json, selection_command(request, "replay"))
+            return
+        request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
+        run_action(file or context.obj, as_json, "/held/{kind}/release", request, "released")
+
+    return replayed

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -12,14 +14,24 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import SendAgainRequest
 from esb.admin.serializers import WithNext
-from esb.admin.store import message_queries, send_again
-from esb.admin.store.replay import Selected
-from esb.engine.store.journal_chain import OperatorAction
+from esb.admin.store import message_queries
+from esb.admin.store.replay import Output, Selected, resend_outputs
+from esb.engine.staged.store.continuation import plan_again
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import read_journey
+from esb.engine.store.outbox.transaction import Transaction
 from esb.features.replay import records
 from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
 from esb.features.replay.job import open_planning, read_halts
+from esb.features.replay.records import is_unchanged
 from esb.features.replay.trials import is_sent
+
+_DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
+AND made IN ('source', 'part', 'route') AND {opened("reason")} NOT LIKE '%duplicate%'
+AND {opened("reason")} NOT LIKE 'discarded%'
+AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id) AND NOT EXISTS (SELECT 1 FROM message WHERE parent = m.id)
+"""
 
 _NOT_THE_LAST: Final = "it is not delivered, or was sent again already"
 _REFUSALS: Final = {
@@ -28,6 +40,31 @@ _REFUSALS: Final = {
     "untried": "it cannot be planned again",
     "passes": "the running configuration sends it nowhere either",
 }
+
+
+def find_dropped(db: sqlite3.Connection, uid: str) -> int | None:
+    """The row of a message that its route has dropped, and of which nothing was made."""
+    found = db.execute(_DROPPED, (uid,)).fetchone()
+    return None if found is None else int(found[0])
+
+
+def reopen_dropped(transaction: Transaction, uid: str, act: OperatorAction) -> list[str]:
+    """Lets the running configuration plan such a message again. Returns its id, unless it has changed meanwhile."""
+    found = transaction.db.execute(_DROPPED, (uid,)).fetchone()
+    if found is None:
+        return []
+    row, route, accepted_at = found
+    plan_again(transaction.db, row)
+    transaction.entries.add_message(route, accepted_at, "dropped", -1)
+    log_action(transaction, act, f"message {uid}")
+    return [uid]
+
+
+def repeat_delivery(transaction: Transaction, name: str, outputs: Sequence[Output], act: OperatorAction) -> list[str]:
+    """Adds a round to a delivered delivery and returns its id, unless it has a later round."""
+    if not is_unchanged(transaction.db, name, "delivered"):
+        return []
+    return list(resend_outputs(transaction, {name: outputs}, act).values())
 
 
 class SentAgain(WithNext):
@@ -61,7 +98,7 @@ async def _select(control: ControlBus, name: str) -> Selected:
         if not await control.query(records.is_unchanged, name, "delivered"):
             raise BadRequest(_NOT_THE_LAST)
         return Selected(row)
-    if (row := await control.query(send_again.find_dropped, name)) is not None:
+    if (row := await control.query(find_dropped, name)) is not None:
         return Selected(row, is_message=True)
     if await control.query(read_journey, name) is None:
         raise NotFound(f"there is no delivery or message {name!r:.80}")
@@ -74,9 +111,9 @@ async def _select(control: ControlBus, name: str) -> Selected:
 async def _send(control: ControlBus, trial: DeliveryTrial, as_sent: bool, act: OperatorAction) -> list[str]:
     if trial.target:
         outputs = await write_outputs(control, () if as_sent else trial.outputs)
-        sent = await control.access.commit(partial(send_again.repeat_delivery, name=trial.id, outputs=outputs, act=act))
+        sent = await control.access.commit(partial(repeat_delivery, name=trial.id, outputs=outputs, act=act))
     else:
-        sent = await control.access.commit(partial(send_again.reopen_dropped, uid=trial.id, act=act))
+        sent = await control.access.commit(partial(reopen_dropped, uid=trial.id, act=act))
     if not sent:
         raise BadRequest(_NOT_THE_LAST)
     control.wake_lanes(None)

@@ -31,7 +31,7 @@ def top(every: float, once: bool, file: Path | None) -> None:
     from rich.console import Console
     from rich.live import Live
 
-    from esb.cli.top_view import draw_overview
+    from esb.features.page.top_view import draw_overview
 
     config, _ = load_reachable_config(file)
     console, overview, failure = Console(), _read_overview(config), ""

@@ -18,10 +18,10 @@ from support.waiting import block_until
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import list_endpoints
 from esb.admin.store_access import writable_access
-from esb.cli.top_view import draw_overview
 from esb.clock import SystemClock
 from esb.engine.store.opening import open_store
 from esb.features.page.figures import build_overview
+from esb.features.page.top_view import draw_overview
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
