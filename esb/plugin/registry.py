@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import pluggy
@@ -27,9 +27,20 @@ from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
 from esb.plugin.numbering import Numbering
 from esb.plugin.on_demand import Components, listed_contributions
-from esb.plugin.reserved_names import RESERVED_NAMES
 from esb.plugin.secret_readers import SecretReader
 from esb.plugin.validation import Contributions, check_hooks, collect_contributions
+
+# The names of shipped components and functions that no other plugin may use. The list is closed. A name that esb ships
+# beyond it may be in use by another plugin already, which then keeps it.
+_NAMES_BY_KIND: Final = {
+    "source": "amqp file http memory poll timer topic",
+    "target": "amqp any_of file http memory run",
+    "step": "answers ask cases check decide delay enrich expire fetch_body gather keep log loop map python read remove "
+    "repair reply resequence run saga sample set split store_body_over tap use write xslt",
+    "codec": "avro copybook csv fixed json msgpack xml yaml",
+    "function": "xpath",
+}
+RESERVED_NAMES: Final = frozenset(f"{kind} {name}" for kind, names in _NAMES_BY_KIND.items() for name in names.split())
 
 _QUOTED_WORD = re.compile(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
 _COMPONENT_NAME = re.compile(r"""(?:\bname\s*=\s*["']|["'](?=[a-z0-9_-]+["']\s*:))([a-z0-9][a-z0-9_-]{0,47})["']""")

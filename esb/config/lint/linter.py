@@ -3,31 +3,32 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.config.lint.body_state import BodyFlow, BodyState, option_place
-from esb.config.lint.callers import check_callers
-from esb.config.lint.conflict_status import check_conflict_status
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.duplicate_targets import check_duplicate_targets
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
-from esb.config.lint.packed_bodies import check_packed_bodies
-from esb.config.lint.plain_secrets import check_plain_secrets
 from esb.config.lint.replies import ReplyRules
-from esb.config.lint.responses import check_responses
-from esb.config.lint.send_times import check_send_times
-from esb.config.lint.shared_lines import check_shared_lines
 from esb.config.lint.spelt_values import check_spelt_values
-from esb.config.lint.target_order import check_target_order
+from esb.config.lint.targets import (
+    check_conflict_status,
+    check_packed_bodies,
+    check_responses,
+    check_send_times,
+    check_shared_lines,
+    check_target_order,
+)
 from esb.config.lint.unknown_fields import FieldAccessChecker
 from esb.config.lint.unused import check_unused
 from esb.config.lint.variables import check_variables
+from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.sections.batches import check_batches
 from esb.config.sections.callable_routes import check_calls, request_recipients
@@ -40,16 +41,26 @@ from esb.config.sections.settings import check_canary
 from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
+from esb.expressions.syntax_tree import Constant
 from esb.message.tree_path import chooses_items
 from esb.plugin.effects import UNKNOWN_EFFECT
 from esb.plugin.interfaces import Component
 from esb.plugin.option_types import DateFormat, Expression, Secret, Template
 from esb.plugin.registry import Registry
+
+_SECRET_NAMES: Final = re.compile(
+    r"(^|[._-])(password|passwd|secret|api[_-]?key|authorization|(access|auth|api)[_-]token)$", re.IGNORECASE
+)
+"""Names whose value is a secret itself, not something about one (`token_url`)."""
+
+_SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
+"""RFC 6749, 3.3."""
 
 _URL_WITH_LOGIN: Final = re.compile(
     r"://[^/@\s{}]+:[^/@\s{}]+@|[?&](?:token|password|secret|api_?key|sig)=[^&{}\s]+", re.IGNORECASE
@@ -71,6 +82,70 @@ _MISS_WORDS: Final = {
 MAX_BROKER_TIMEOUT_S: Final = 25 * 60
 """The longest delivery with a broker: RabbitMQ gives a message to another node after half an hour without an
 acknowledgement."""
+
+
+def check_plain_secrets(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
+    """Warns of each secret in plain text. Everybody who reads the configuration, its history or a backup
+    can read it."""
+    for place, name, value in _constants(config, expressions):
+        if isinstance(value, str) and value.strip() and _SECRET_NAMES.search(name):
+            message = (
+                f"{message_prefix(place)}{name} looks like a secret, and everybody who can read the "
+                f"configuration sees it"
+            )
+            hint = "move it to [secrets], and use an [auth.NAME] for the login"
+            diagnostics.warn(place, "W326", message, hint)
+
+
+def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple[Place, str, Any]]:
+    """Texts that are the same for every message, each with its place and its name."""
+    for path, value in leaves(dict(config.var)):
+        yield ("var", *path), str(path[-1]), value
+    for entry in (entry for spec in config.maps.values() for entry in spec.entries):
+        if isinstance(written := entry.value, Fixed):
+            yield written.place, "".join(entry.path[-1:]), written.value
+        elif isinstance(written, Computed):
+            yield written.place, "".join(entry.path[-1:]), _constant_value(written.text, expressions)
+    for route in config.routes.values():
+        for step in steps_before_delivery(route, config.targets):
+            fields = step.main_value if isinstance(step.main_value, dict) else {}
+            for key in step.effect.sets:
+                yield (*step.place, step.component.name, key), key, _constant_value(fields.get(key), expressions)
+
+
+def _constant_value(text: Any, expressions: ExpressionChecker) -> Any:
+    """The value of an expression that is only a constant, else None."""
+    program = expressions.parse_expression(text) if isinstance(text, str) else None
+    return program.tree.value if program is not None and isinstance(program.tree, Constant) else None
+
+
+def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) -> None:
+    """A source of another author may use `auth` without declaring that. API keys at a source that ignores them are
+    only a warning, because such configurations are in use."""
+    prefix, auth = message_prefix(source.place), config.auth.get(source.auth or "")
+    if "callers" not in source.traits:
+        is_inbound = {"http", "login"}.isdisjoint(source.traits)
+        if auth is not None and auth.checks_callers and is_inbound and source.component.trusted:
+            message = f"{prefix}the source {source.component.name} does not check senders, so auth has no effect"
+            if auth.kind == "api-key":
+                diagnostics.warn((*source.place, "auth"), "W611", message, "remove auth")
+            else:
+                diagnostics.add((*source.place, "auth"), "E610", message, "remove auth")
+        return
+    scopes, place = source.option("scopes") or (), (*source.place, "scopes")
+    if scopes and source.auth is None:
+        diagnostics.add(place, "E610", f"{prefix}only a caller that logs in has scopes", 'add auth = "NAME"')
+    for scope in (scope for scope in scopes if not _SCOPE.fullmatch(scope)):
+        diagnostics.add(place, "E610", f"{prefix}{scope!r} is no scope", 'write each on its own: ["a", "b"]')
+    if auth is None:
+        return
+    if scopes and auth.kind in ("api-key", "users", "certificates") and not auth.check.scopes:
+        message = f"{prefix}no caller of [auth.{auth.name}] has scopes"
+        diagnostics.add(place, "E610", message, 'add them there: scopes = { CALLER = ["..."] }')
+    listener = config.listeners.get(source.option("listener") or "")
+    if auth.kind == "certificates" and listener is not None and (listener.tls is None or not listener.tls.client_ca):
+        message = f"{prefix}its listener does not ask for client certificates"
+        diagnostics.add((*source.place, "auth"), "E610", message, "add client_ca to tls of [listener.NAME]")
 
 
 class Linter:

@@ -9,27 +9,68 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.contracts import field_path
 from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.schema_expander import contract_files
 from esb.config.lint.contract_shape import UNKNOWN_SHAPE, Shape, TextShape, has_names_for_numbers, read_shape
 from esb.config.lint.fields_read import FieldPath, fields_read, path_of
-from esb.config.lint.unknown_items import unknown_names
 from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics, closest_name
 from esb.errors import ConfigError
-from esb.expressions.body_reads import Read
+from esb.expressions.absent_fields import BodyUse
+from esb.expressions.body_reads import ANY_KEY, Keys, Read
 from esb.expressions.operator_types import conversion_hint, describe_type, result_type
 from esb.expressions.syntax_tree import Call, ListLiteral, children, field_text
+from esb.message.absent_list import is_misspelling
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
 
 _CERTAIN_TYPES: Final = frozenset(("string", "bool", "int", "uint", "double", "decimal"))
 """Types that a field keeps until an expression reads it."""
 _COMPARISONS: Final = frozenset(("==", "<", "<=", ">", ">="))
+
+
+class UnknownName(NamedTuple):
+    """A warning: `text` follows the name of the contract or the map."""
+
+    place: Place
+    text: str
+    hint: str
+
+
+def unknown_names(reads: Sequence[Read], shape: Shape) -> Iterator[UnknownName]:
+    """The names that a body of this shape cannot have, or that probably mean another field of it. Each is
+    given once, at its first place."""
+    use, gaps = BodyUse(reads), dict[Keys, tuple[Place, Shape]]()
+    lists = {path for read in reads if read.use == "list" for path in read.paths}
+    for read in reads:
+        found = [_first_gap(path, shape) for path in sorted(read.paths) if ANY_KEY not in path]
+        for path, owner in () if None in found else filter(None, found):
+            gaps.setdefault(path, (read.place, owner))
+    for path, (place, owner) in gaps.items():
+        meant = next((name for name in owner.fields if is_misspelling(path[-1], name)), "")
+        if path in lists and not meant and (fields := use.item_fields(path)):
+            meant = next((name for name, one in owner.fields.items() if fields <= one.item_shape().fields.keys()), "")
+        if meant or (owner.closed and (path in lists or not use.is_guarded(path))):
+            result = ", so a loop over it has no items" if path in lists else ""
+            hint = f'did you mean "{meant}"?' if meant else f"it has {', '.join(sorted(owner.fields)[:12])}"
+            yield UnknownName(place, f"does not define {field_path(path)}{result}", hint)
+
+
+def _first_gap(path: Keys, shape: Shape) -> tuple[Keys, Shape] | None:
+    """The path up to its first name that the shape lacks, with the shape that lacks it."""
+    for depth, key in enumerate(path, 1):
+        shape = shape.item_shape()
+        if not (shape.known and shape.fields):
+            return None
+        if key not in shape.fields:
+            return path[:depth], shape
+        shape = shape.fields[key]
+    return None
 
 
 class KnownFields(Struct, frozen=True):

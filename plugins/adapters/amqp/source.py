@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Protocol
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
-from esb_plugins.adapters.amqp.connection import check_address, check_short_strings, open_client, translate_setup_errors
-from esb_plugins.adapters.amqp.lag import read_lag
+from esb_plugins.adapters.amqp.connection import (
+    ConnectionOptions,
+    check_address,
+    check_short_strings,
+    open_client,
+    translate_setup_errors,
+)
 from esb_plugins.adapters.amqp.methods import BindQueue, Consume, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
 from esb_plugins.adapters.amqp.redelivery import UnacknowledgedMessages
@@ -20,11 +25,13 @@ from esb import (
     Component,
     Consumer,
     Context,
+    Lag,
     OptionError,
     Reach,
     Remote,
     Sample,
     Secret,
+    Unavailable,
 )
 
 MAX_BATCH: Final = 256
@@ -35,6 +42,21 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     # By default RabbitMQ 4 drops a message after 20 redeliveries; RabbitMQ 3.10 drops it at once if this is -1.
     "x-delivery-limit": 1_000_000,
 }
+
+
+class LagOptions(ConnectionOptions, Protocol):
+    @property
+    def queue(self) -> str: ...
+
+
+async def read_lag(options: LagOptions, context: Context) -> Lag:
+    """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
+    place = f"queue {options.queue} at {options.url}"
+    async with open_client(options, context) as client, translate_setup_errors(place, context):
+        reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
+    if reply.message_count is None:
+        raise Unavailable(f"{place}: the broker has not counted its messages", code="D481")
+    return Lag(messages=reply.message_count)
 
 
 class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):

@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+import stat
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from functools import partial
+from os import scandir
 from pathlib import Path
 from typing import Literal
 from zoneinfo import ZoneInfo
 
-from esb_plugins.adapters.file import claimed_files, unread_files
+from esb_plugins.adapters.file import claimed_files
 from esb_plugins.adapters.file.durable_files import FileState
 from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, split_batches
 from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.peers import source_peer
 from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
-from esb_plugins.adapters.file.unread_files import Unread
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match, display_name
@@ -29,6 +30,41 @@ from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct
 
 from esb import Accept, Component, Context, Duration, OptionError, Reach, Sample
+
+SEARCH_INTERVAL_S = 60.0
+"""Time between two searches, because a folder can have many files."""
+MAX_NAMES = 100
+"""Maximum number of names in the result of one search."""
+
+
+class Unread(Struct, frozen=True):
+    """Why a file is not read, and the age in seconds from which on that is reported."""
+
+    reason: str
+    after_s: float
+
+
+def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None]) -> dict[str, str]:
+    """Returns the names of old files with the reason why no source reads them. `explain` returns None for a file that
+    will be read. Raises OSError."""
+    found: dict[str, str] = {}
+    with scandir(folder) as entries:
+        for entry in entries:
+            if entry.name.startswith(".") or len(found) >= MAX_NAMES:
+                continue
+            unread = explain(entry.name)
+            if unread is not None and _age(Path(entry.path), now) >= unread.after_s:
+                found[entry.name] = unread.reason
+    return dict(sorted(found.items()))
+
+
+def _age(path: Path, now: float) -> float:
+    """The seconds since a file was written or moved here; less than 0 for anything else."""
+    try:
+        state = path.stat(follow_symlinks=False)
+    except OSError:
+        return -1.0
+    return now - max(state.st_mtime, state.st_ctime) if stat.S_ISREG(state.st_mode) else -1.0
 
 
 class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -127,7 +163,7 @@ class FileSource:
                 self._block(folder.parent, folder.name, error)
         await self._handover.recheck_accepted(self._folder)
         if self._context.clock.now() >= self._next_search:
-            self._next_search = self._context.clock.now() + unread_files.SEARCH_INTERVAL_S
+            self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
             self._unread = await self._context.thread(self._find_unread, folders)
 
     async def _poll_folder(self, folder: Path, accept: Accept) -> None:
@@ -232,7 +268,7 @@ class FileSource:
             if watching[:1] == [self]:
                 with suppress(OSError):
                     explain = partial(explain_unread, folder, watching)
-                    names = unread_files.find_unread(folder, self._context.clock.now(), explain)
+                    names = find_unread(folder, self._context.clock.now(), explain)
                     found |= {
                         display_name(str((folder / name).relative_to(self._folder))): names[name] for name in names
                     }

@@ -9,15 +9,35 @@ from collections.abc import AsyncIterator
 from typing import Final, cast
 
 import httptools
-from esb_plugins.adapters.http.body_end import shows_its_end
+import msgspec
 from esb_plugins.adapters.http.header_syntax import normalize_response
 from msgspec import Struct
 
 from esb import DeliveryError, MaybeSent, Unavailable
 
+_ROOT: Final = re.compile(rb"\s*(?:<[?!][^>]*>\s*){0,20}<([^\s<>/?!]+)")
+_EMPTY_ROOT: Final = re.compile(rb"[^<>]*/>")
+
 MAX_HEAD_BYTES: Final = 65_536
 """Maximum size of the status line and headers of a response."""
 _SUCCESS: Final = re.compile(rb"HTTP/\d(?:\.\d)? +2\d\d\b")
+
+
+def shows_its_end(body: bytes) -> bool:
+    """Whether a body is a complete JSON object or list, or an XML or HTML document with the end of its root."""
+    text = body.removeprefix(b"\xef\xbb\xbf").strip()
+    if text.startswith((b"{", b"[")):
+        try:
+            msgspec.json.decode(text, type=msgspec.Raw)
+        except (msgspec.DecodeError, RecursionError):
+            return False
+        return True
+    if (root := _ROOT.match(text)) is None:
+        return False
+    if _EMPTY_ROOT.fullmatch(text, root.end()):
+        return True
+    opened = len(re.findall(rb"<%b[\s>]" % re.escape(root[1]), text))
+    return text.endswith(end := b"</%b>" % root[1]) and text.count(end) == opened
 
 
 class Response(Struct, frozen=True):

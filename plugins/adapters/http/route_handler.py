@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
+from functools import lru_cache
 from typing import Any, Final, cast
 
 import msgspec
 from aiohttp import web
 from esb_plugins.adapters.http.acknowledgement import acknowledge
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
-from esb_plugins.adapters.http.form import check_no_form, form_type
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import Login, credentials_of
 from esb_plugins.adapters.http.options import HttpSource, Verify
@@ -27,7 +27,7 @@ from esb_plugins.adapters.http.request import (
 from esb_plugins.adapters.http.server import ServerConnection
 from esb_plugins.adapters.http.webhook_signature import verify_signature
 from esb_plugins.formats.form.reader import read_fields, read_file
-from esb_plugins.formats.form.writer import MULTIPART
+from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
 from msgspec.structs import replace
 
 from esb import (
@@ -44,6 +44,10 @@ from esb import (
     Incoming,
     Problem,
 )
+
+_TREE_BEGINS: Final[Mapping[str, tuple[bytes, ...]]] = {"json": (b"{", b"[", b'"'), "xml": (b"<",)}
+_LINE_TYPES: Final = ("text/csv", "text/plain")
+"""Formats whose rows are lines."""
 
 MAX_INLINE_FORM_BYTES: Final = 262_144
 
@@ -65,6 +69,36 @@ _DROPPED_HEADERS: Final = frozenset(
     }
 )  # fmt: skip
 """Headers that are not stored: credentials and framing."""
+
+
+@lru_cache(256)
+def form_type(content_type: str) -> str:
+    """Returns URLENCODED or MULTIPART for a form, else ""."""
+    media = ContentType.parse(content_type).name
+    return media if media in (URLENCODED, MULTIPART) else ""
+
+
+def check_no_form(form: str, begin: bytes, accepted: str) -> None:
+    """Raises RequestRefused when a route that reads another format gets a form.
+
+    `begin` is the beginning of the body, `accepted` the media type that the route reads. curl calls every body
+    URLENCODED. A body that is JSON, XML, or has line ends is no form. But `curl --data` removes the line ends of a
+    file, and then rows are lost.
+    """
+    media = ContentType.parse(accepted).name
+    if not media or form_type(media):
+        return
+    if form == URLENCODED:
+        begins = next((begins for name, begins in _TREE_BEGINS.items() if media.endswith(name)), ())
+        if b"\n" in begin or begin.lstrip(b"\xef\xbb\xbf \t\r").startswith(begins):
+            return
+        if media not in _LINE_TYPES and b"=" not in begin:
+            return
+    raise RequestRefused(
+        "A315",
+        f"this route reads {media}, and the Content-Type says that the body is a form. "
+        f'Send the file as it is: curl --data-binary @FILE -H "Content-Type: {media}"',
+    )
 
 
 class RouteHandler:

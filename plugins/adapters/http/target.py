@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import mimetypes
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -15,10 +17,9 @@ from esb_plugins.adapters.http.client import Client, ClientSettings, parse_url, 
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.peers import target_peer
-from esb_plugins.adapters.http.request_type import type_of_body
 from esb_plugins.adapters.http.session import NtlmAuth, Session, open_session
-from esb_plugins.adapters.http.upload import Upload, as_form
 from esb_plugins.cloudevents.bindings import HTTP, to_binary
+from esb_plugins.formats.form.writer import MULTIPART, FormField, around_last
 from msgspec import Struct
 
 from esb import (
@@ -27,6 +28,7 @@ from esb import (
     Context,
     Delivery,
     Duration,
+    EncodeError,
     Expression,
     HeaderTemplate,
     OptionError,
@@ -37,9 +39,16 @@ from esb import (
     Sample,
     Secret,
     Size,
+    Template,
     Unavailable,
     UrlTemplate,
     check_egress,
+)
+
+_BEGINS: Final = (
+    (re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*["}]|\[\s*[\[{"\]])'), "application/json"),
+    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:!doctype\s+html|html)\b", re.IGNORECASE), "text/html"),
+    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml\s|!--|!DOCTYPE\s|[A-Za-z_][^<>]*>)"), "application/xml"),
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
@@ -57,6 +66,43 @@ _METHODS: Final = ("POST", "PUT", "PATCH", *sorted(_BODILESS))
 _RESERVED_HEADERS: Final = frozenset(
     {"host", "content-length", "transfer-encoding", "connection", "expect", "keep-alive", "te"}
 )
+
+
+class Upload(Struct, frozen=True, forbid_unknown_fields=True):
+    """`name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
+
+    name: Template
+    field: str = "file"
+    fields: dict[str, Template] = {}
+
+
+async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIterator[bytes], int, str]:
+    """The form, its size and its media type. A large body is streamed. Raises Rejected."""
+    name, values = delivery.values["upload.name"], delivery.values
+    if not name:
+        raise Rejected("the name of the upload is empty", code="D442")
+    fields = [FormField(key, values[f"upload.fields.{key}"].encode()) for key in upload.fields]
+    file = FormField(upload.field, b"", name, delivery.media_type or mimetypes.guess_type(name)[0] or "")
+    # The sender of a body cannot know the exact time of its acceptance, and so cannot put the boundary into it.
+    boundary = hashlib.sha256(f"{delivery.id} {delivery.created}".encode()).hexdigest()[:40]
+    try:
+        before, after = around_last([*fields, file], boundary)
+    except EncodeError as error:
+        raise Rejected(f"no form can be made of it: {error}", code="D442") from error
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield before
+        async for chunk in delivery.chunks():
+            yield chunk
+        yield after
+
+    body = chunks() if delivery.size > MAX_INLINE_BYTES else before + await delivery.body() + after
+    return body, len(before) + delivery.size + len(after), f"{MULTIPART}; boundary={boundary}"
+
+
+def type_of_body(begin: bytes) -> str:
+    """Returns the media type of a body that begins as JSON, XML or HTML, else ""."""
+    return next((media for pattern, media in _BEGINS if pattern.match(begin)), "")
 
 
 class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,13 +7,15 @@ the poll in which it happened, so that each record belongs to exactly one assign
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Final
+from queue import SimpleQueue
+from typing import Any, Final, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
-from esb_plugins.adapters.kafka.client_thread import ClientThread
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults, open_cluster
 from esb_plugins.adapters.kafka.group import find_starts, read_facts, save_beginnings
 from esb_plugins.adapters.kafka.offsets import Mark, Topic
@@ -22,6 +24,8 @@ from esb_plugins.adapters.kafka.partitions import Partition, Watch
 from esb_plugins.adapters.kafka.records import to_incoming
 
 from esb import BrokerSession, Context, DeliveryError, Incoming, StoreError, Unavailable
+
+T = TypeVar("T")
 
 MAX_RECORDS: Final = 256
 POLL_S: Final = 0.1
@@ -53,6 +57,32 @@ _REBALANCING: Final = (
 )  # fmt: skip
 
 Flush = Callable[[Callable[[Message], bool]], Awaitable[None]]
+
+
+class ClientThread:
+    """Runs calls in turn. It is a daemon: a call that waits for an absent broker does not delay the process's exit."""
+
+    def __init__(self, name: str) -> None:
+        self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
+        threading.Thread(target=self._serve, name=name, daemon=True).start()
+
+    async def run(self, call: Callable[[], T]) -> T:
+        """A cancellation ends the wait. The call is made all the same."""
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+        self._calls.put((call, future))
+        return await asyncio.wrap_future(future)
+
+    def end(self) -> None:
+        """Ends the thread after the calls that it has got."""
+        self._calls.put(None)
+
+    def _serve(self) -> None:
+        for call, future in iter(self._calls.get, None):
+            try:
+                future.set_result(call())
+            except BaseException as error:
+                future.set_exception(error)
 
 
 class Member(BrokerSession[Message]):

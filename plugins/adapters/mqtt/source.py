@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
-from esb_plugins.adapters.mqtt.incoming import to_incoming
+from esb_plugins.adapters.broker_headers import LINE_BREAKS, valid_media_type
 from esb_plugins.adapters.mqtt.kept_session import MAX_PREFETCH, Identifier, Record
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Received
@@ -33,7 +34,10 @@ from esb import (
     Unauthorized,
     Unavailable,
     describe,
+    one_line,
 )
+
+log = logging.getLogger("esb.mqtt")
 
 if TYPE_CHECKING:
     from esb_plugins.adapters.mqtt.client import Client
@@ -47,6 +51,39 @@ CLOSINGS, SHORT_CONNECTION_S = 3, 120.0
 SESSION_LOST: Final = "D932 the broker has lost the session, and with it the messages that waited there"
 WARNING_S: Final = 600.0
 """Time for which the source is degraded after the broker has lost messages, or another client has used its id."""
+
+
+def to_incoming(message: Received, source_id: str) -> Incoming:
+    return Incoming(
+        body=message.body,
+        headers=_headers(message) if message.properties else {},
+        about={
+            "topic": message.topic,
+            "levels": message.topic.split("/"),
+            "retained": message.is_retained,
+            "redelivered": message.is_redelivered,
+            "qos": 1 if message.packet_id else 0,
+            "content_type": message.content_type,
+            "response_topic": message.response_topic,
+            "correlation_data": message.correlation_data.hex(),
+        },
+        source_id=source_id,
+        can_reject=False,
+        media_type=valid_media_type(message.content_type),
+    )
+
+
+def _headers(message: Received) -> dict[str, str]:
+    """The user properties. The values of a repeated name are joined, as in HTTP. A property with a line break is left
+    behind, because other protocols could not carry it."""
+    headers: dict[str, str] = {}
+    for name, value in message.properties:
+        if LINE_BREAKS.search(name + value):
+            log.warning("topic %s: the user property %s is left behind", one_line(message.topic), one_line(name))
+        else:
+            lowered = name.lower()
+            headers[lowered] = f"{headers[lowered]}, {value}" if lowered in headers else value
+    return headers
 
 
 class MqttSource(BrokerOptions, frozen=True, kw_only=True):

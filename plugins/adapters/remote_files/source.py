@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import AsyncIterator, Sequence
+from collections import Counter, defaultdict, deque
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
 from posixpath import join
 from typing import Final
@@ -22,12 +22,14 @@ from esb_plugins.adapters.remote_files.handover import Handover
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
-from esb_plugins.adapters.remote_files.selection import Release, Selection, first_seen
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
 from esb_plugins.adapters.remote_files.stored_files import StoredFiles
+from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import Accept, Context, DeliveryError, Refusal, StoreError, Unauthorized, describe
@@ -41,6 +43,68 @@ MAX_BREAKS: Final = 3
 """A file whose download has ended a poll so often is read after all others."""
 MAX_PAUSE_S: Final = 30.0
 """The longest wait between two readings of a file. The session is idle for that time."""
+
+
+class Release(Struct, frozen=True):
+    """A trigger file, and the files that it releases."""
+
+    marker: RemoteFile
+    files: tuple[RemoteFile, ...]
+
+
+class Selection:
+    """The rules of `match`, `trigger` and `order`."""
+
+    def __init__(self, options: SourceOptions) -> None:
+        self._options = options
+        self.trigger = None if options.trigger is None else Trigger(options.trigger)
+
+    def is_marker(self, name: str) -> bool:
+        return self.trigger is not None and self.trigger.is_marker(name)
+
+    def reads(self, name: str) -> bool:
+        return file_names.matches(name, self._options.match) and not self.is_marker(name)
+
+    def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
+        """Sorts files by `order`. Files that were renamed earlier come first."""
+        by_time = self._options.order == "mtime"
+        return sorted(files, key=lambda file: (not file.claim, file.mtime if by_time else 0, file.name, file.mtime))
+
+    def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
+        """The releases in one folder. A marker waits until all its files are settled. A marker that is renamed already
+        belongs to a release that was interrupted; it does not release a second file of a name."""
+        if self.trigger is None:
+            return []
+        waiting = {self.trigger.marker_name(file.name).lower() for file in unsettled if not file.claim}
+        groups: dict[str, list[RemoteFile]] = defaultdict(list)
+        for file in files:
+            if self.reads(file.name):
+                groups[self.trigger.marker_name(file.name).lower()].append(file)
+        found = []
+        for marker in self.in_order([file for file in files if self.is_marker(file.name)]):
+            group = groups.pop(marker.name.lower(), [])
+            taken = {file.name for file in group if file.claim and file.claim == marker.claim}
+            released = tuple(file for file in group if not file.claim and file.name not in taken)
+            if marker.name.lower() not in waiting and (released or marker.claim):
+                found.append(Release(marker, released))
+        return found
+
+    def unread_reason(self, name: str, age_s: float) -> str | None:
+        """Why a file that has been there for this long is not read; None when that is no problem."""
+        if name.startswith(".") or age_s < source_rules.UNREAD_AFTER_S:
+            return None
+        if self.is_marker(name):
+            return "it is a marker file, and its data file is missing"
+        if not self.reads(name):
+            return "no route reads a file of this name; correct match or the name"
+        if self.trigger is None or (self.trigger.is_shared and age_s < source_rules.MARKER_AFTER_S):
+            return None
+        return f"it waits for its marker file {self.trigger.marker_name(name)}"
+
+
+def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
+    """The time since which each file has had its size and modification time."""
+    return {file: before.get(file, now) for file in files}
 
 
 class BrokenDownload(Exception):

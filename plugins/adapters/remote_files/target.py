@@ -5,21 +5,70 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from posixpath import join
+from posixpath import dirname, join
 from typing import Final
 from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import TargetOptions, address_of
-from esb_plugins.adapters.remote_files.receipts import Receipts
-from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, Sessions
+from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, Sessions, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
 from esb_plugins.file_kit.new_names import check_name, check_windows_name, numbered_names
 
 from esb import Context, Delivery, MaybeSent, Receipt, Rejected, Unavailable, describe
 
+RECEIPT_ENDING: Final = ".esb-receipt"
+RECEIPT_LIFETIME_S: Final = 7 * 86400.0
+SWEEP_INTERVAL_S: Final = 3600.0
+MAX_SWEPT_FILES: Final = 20
+"""Old receipts that one delivery removes."""
+
 MAX_REMEMBERED: Final = 10_000
 """Failed uploads that are remembered for their next attempt."""
+
+
+class Receipts:
+    """A receipt without a temporary file means "delivered". Each method raises Refused or OSError."""
+
+    def __init__(self, folder: str, context: Context) -> None:
+        self._folder = folder
+        self._context = context
+        self._old: list[str] = []
+        self._next_sweep = 0.0
+
+    async def has(self, session: Session, upload: Upload) -> bool:
+        return await session.size(self._path(session, upload)) is not None
+
+    async def write(self, session: Session, upload: Upload) -> None:
+        path = self._path(session, upload)
+        await self._sweep(session, dirname(path))
+        try:
+            await session.upload(path, chunks_of(b""))
+        except Refused:
+            await session.make_folder(dirname(path))
+            await session.upload(path, chunks_of(b""))
+
+    async def remove(self, session: Session, upload: Upload) -> None:
+        await session.remove(self._path(session, upload))
+
+    def _path(self, session: Session, upload: Upload) -> str:
+        return join(resolve(self._folder, session.home, upload.folder), upload.token + RECEIPT_ENDING)
+
+    async def _sweep(self, session: Session, folder: str) -> None:
+        """Removes some old receipts. A refusal does not concern the delivery."""
+        now = self._context.clock.now()
+        with suppress(Refused):
+            if now >= self._next_sweep and not self._old:
+                self._next_sweep = now + SWEEP_INTERVAL_S
+                entries = await session.entries(folder, lambda name: False)
+                self._old = [
+                    join(folder, entry.name)
+                    for entry in entries
+                    if entry.name.endswith(RECEIPT_ENDING) and 0 < entry.mtime < now - RECEIPT_LIFETIME_S
+                ]
+            for _ in range(MAX_SWEPT_FILES):
+                if self._old:
+                    await session.remove(self._old.pop())
 
 
 class RemoteTarget:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
+import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
@@ -27,18 +30,42 @@ from esb_plugins.adapters.soap.mtom import (
     split_parts,
 )
 from esb_plugins.adapters.soap.options import SoapOptions
-from esb_plugins.adapters.soap.repair import repair_xml
 from esb_plugins.adapters.soap.security import Security, read_security, security_fault, write_security, write_timestamp
-from esb_plugins.formats.xml.parser import Element, Parser
+from esb_plugins.formats.xml.parser import Element, Parser, to_utf8
 from lxml import etree
 from msgspec.structs import replace
 
 from esb import ContentType, Context, DecodeError, OptionError, Unavailable, install_hint
 
+_PADDING: Final = " \t\r\n\0\ufeff"
+_DECLARATION: Final = re.compile(r"\A<\?xml\s[^>]*>")
+_CONTROL: Final = re.compile(
+    "[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]"
+    r"|&#(?:x0*(?:[0-8bcef]|1[0-9a-f]|fff[ef]|d[89a-f][0-9a-f]{2})|0*(?:[0-8]|1[124-9]|2[0-9]|3[01]|6553[45]));",
+    re.IGNORECASE,
+)
+_WINDOWS_1252: Final = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(128, 256)}
+"""The letters for the bytes that the error handler `surrogateescape` has left."""
+
 T = TypeVar("T")
 MAX_NAMESPACE_CHARS: Final = 1024
 """Each tag and each detached element repeats the name of its namespace."""
 _PARSER: Final = Parser()
+
+
+# Makes XML of a response that is nearly XML. The service has done its work, and would answer the same again.
+def repair_xml(body: bytes, content_type: str) -> tuple[bytes, str]:
+    """The document in UTF-8, and a description of the changes to its content, or ""."""
+    if not body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        body = body.lstrip(b" \t\r\n")
+    with suppress(DecodeError):
+        body = to_utf8(ContentType.parse(content_type).to_utf_8(body), None)
+    escaped = _DECLARATION.sub("", body.decode("utf-8", "surrogateescape").strip(_PADDING))
+    read = escaped.translate(_WINDOWS_1252)
+    text, controls = _CONTROL.subn("\ufffd", read)
+    changes = ["bytes that are not UTF-8 were read as windows-1252"] if read != escaped else []
+    changes += ["characters that XML does not have were replaced by U+FFFD"] if controls else []
+    return text.encode(), " and ".join(changes)
 
 
 async def compute(context: Context, size: int, call: Callable[..., T], *arguments: Any) -> T:

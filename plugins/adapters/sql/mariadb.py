@@ -2,26 +2,63 @@
 
 from __future__ import annotations
 
+import re
 import ssl
+from array import array
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 from itertools import chain
 from typing import Any, Final
 
 import asyncmy
-from asyncmy.constants import CLIENT
+from asyncmy.constants import CLIENT, FIELD_TYPE, FLAG
 from asyncmy.errors import MySQLError, NotSupportedError
 from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.column_traits import with_exact_values
-from esb_plugins.adapters.sql.columns import Column
-from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Values, error_of
-from esb_plugins.adapters.sql.mariadb_types import ARGUMENTS, COLUMNS, OF_TABLE, describe
-from esb_plugins.adapters.sql.mariadb_values import rows_of
+from esb_plugins.adapters.sql.columns import Column, Kind
+from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, error_of
+from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, without_end
+from msgspec.structs import replace
 
 from esb import DeliveryError, Rejected, Unavailable
+
+OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
+"""Takes the schema, or "", and the name of a table."""
+COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
+  character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
+FROM information_schema.columns {OF_TABLE} ORDER BY ordinal_position"""
+ARGUMENTS: Final = f"""SELECT parameter_name, data_type, dtd_identifier, coalesce(numeric_scale, datetime_precision),
+  character_maximum_length, 0, 1, 0
+FROM information_schema.parameters {OF_TABLE.replace("table_", "specific_")} AND routine_type = 'PROCEDURE'
+ORDER BY ordinal_position"""
+
+_KINDS: Final[dict[str, Kind]] = {
+    **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "decimal"), "exact"),
+    **dict.fromkeys(("char", "varchar", "tinytext", "text", "mediumtext", "longtext"), "text"),
+    **dict.fromkeys(("uuid", "inet4", "inet6"), "text"),
+    **dict.fromkeys(("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob"), "binary"),
+    "float": "float32",
+    "double": "float64",
+    "bit": "flags",
+    "enum": "enum",
+    "set": "set",
+    "year": "year",
+    "date": "date",
+    "time": "time",
+    "datetime": "local",
+    "timestamp": "instant",
+    "json": "json",
+}
+_CUT_AT_THEIR_LENGTH: Final = ("varchar", "tinytext", "text", "binary")
+_MEMBER: Final = re.compile(r"'((?:[^']|'')*)'")
+_ESCAPE: Final = re.compile(r"''|\\.")
+_ESCAPED: Final = {"''": "'", r"\n": "\n", r"\r": "\r", r"\0": "\0"}
+_ZERO: Final = (0, "the column would store its next number for 0; write null for that, or leave the field out")
+_NULL: Final = (None, "the column would store the present time for null; leave the field out for that")
 
 MAX_STATEMENTS: Final = 100
 MAX_PACKET_BYTES: Final = 16 * 2**20
@@ -53,6 +90,65 @@ _STATES: Final = {
 """The errors to which the server gives an SQLSTATE that is too general."""
 _MIXED_COLLATIONS: Final = (1267, 1270)
 _SIGNAL: Final = 1644
+
+
+def _single(value: float) -> Decimal:
+    """The shortest digits of a FLOAT, which the driver has widened: 0.1, not 0.10000000149."""
+    texts = (f"{value:.{digits}g}" for digits in range(1, 10))
+    return Decimal(next(text for text in texts if array("f", [float(text)])[0] == value))
+
+
+_DATES: Final = (FIELD_TYPE.DATE, FIELD_TYPE.NEWDATE, FIELD_TYPE.DATETIME, FIELD_TYPE.TIMESTAMP)
+_READERS: Final[dict[int, Callable[[Any], Any]]] = {
+    FIELD_TYPE.BIT: int.from_bytes,
+    FIELD_TYPE.FLOAT: _single,
+    FIELD_TYPE.TIME: clock_time,
+}
+
+
+def rows_of(result: Any, count: int, zone: timezone) -> Rows:
+    """The first rows of a result. `zone` is the offset of the session."""
+
+    def in_utc(value: Any) -> Any:
+        return value.replace(tzinfo=zone).astimezone(UTC) if isinstance(value, datetime) else value
+
+    readers = {**_READERS, FIELD_TYPE.TIMESTAMP: in_utc}
+    rows = list(result.rows[:count])
+    for index, field in enumerate(result.fields):
+        if (read := readers.get(field.type_code)) is not None:
+            rows = [(*row[:index], None if row[index] is None else read(row[index]), *row[index + 1 :]) for row in rows]
+    traits = {index: trait for index, field in enumerate(result.fields) if (trait := _trait(field))}
+    return Rows([field.name for field in result.fields], rows, traits)
+
+
+def _trait(field: Any) -> Trait | None:
+    if field.type_code in _DATES:
+        return "required date" if field.flags & FLAG.NOT_NULL else "date"
+    if field.flags & (FLAG.ENUM | FLAG.SET):
+        return "numbered"
+    return "single" if field.type_code == FIELD_TYPE.FLOAT else None
+
+
+def describe(
+    name: str, type_: str, declared: str, scale: int | None, length: int, is_unique: int, takes_null: int, counts: int
+) -> Column:
+    """The column for a row of COLUMNS or ARGUMENTS."""
+    column = Column(name, _KINDS.get(type_, "any"), scale, is_unique=bool(is_unique))
+    if type_ in _CUT_AT_THEIR_LENGTH:
+        return replace(column, length=length)
+    if type_ in ("enum", "set"):
+        return replace(column, members=[_ESCAPE.sub(_unescaped, text) for text in _MEMBER.findall(declared)])
+    if type_ == "bit":
+        return replace(column, bounds=range(2**64))
+    if declared == "year(2)":
+        return replace(column, bounds=range(1970, 2070))
+    if type_ == "timestamp" and not takes_null:
+        return replace(column, replaces=[_NULL])
+    return replace(column, replaces=[_ZERO]) if counts else column
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    return _ESCAPED.get(escape[0], escape[0][1])
 
 
 class Mariadb:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
@@ -12,14 +13,19 @@ from typing import Final
 
 import msgspec
 from esb_plugins.adapters.broker_headers import lasting_digest
+from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.broker import (
     ID_HEADER,
+    STATUS_HEADER,
     BrokerOptions,
     ack_id,
+    body_headers,
     choose_destination,
+    is_artemis,
     media_type_of,
     open_client,
     probe,
+    reply_headers,
     setup_time_limit,
     shared_client,
     stable_id,
@@ -27,12 +33,11 @@ from esb_plugins.adapters.stomp.broker import (
 )
 from esb_plugins.adapters.stomp.client import Client
 from esb_plugins.adapters.stomp.frames import Frame
-from esb_plugins.adapters.stomp.lag import count_messages
 from esb_plugins.adapters.stomp.peers import source_peer
-from esb_plugins.adapters.stomp.replies import ReplyingAccept
 
 from esb import (
     Accept,
+    Accepted,
     BrokerSession,
     Component,
     Consumer,
@@ -40,8 +45,10 @@ from esb import (
     DeliveryError,
     Incoming,
     Lag,
+    MaybeSent,
     OptionError,
     Reach,
+    Reply,
     Sample,
     StoreError,
     Unavailable,
@@ -61,6 +68,75 @@ _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
 _CHANGING_PREFIXES: Final = ("_", "JMSX")
 """Headers that may differ between two deliveries by the broker."""
+
+
+class ReplyingAccept:
+    """An `accept` that also replies. When the broker is lost, the request comes again as a duplicate, and gets its
+    stored reply."""
+
+    def __init__(self, accept: Accept, sender: SharedClient[Client], options: BrokerOptions, context: Context) -> None:
+        self._accept = accept
+        self._sender = sender
+        self._options = options
+        self._context = context
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        [outcome] = await self.many([message])
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        """The replies go one by one, so that a refusal of one does not hide the outcome of the others. After a failure
+        the requests without a reply have that error as their result."""
+        outcomes = list(await self._accept.many(messages))
+        failure: DeliveryError | None = None
+        for place, (message, outcome) in enumerate(zip(messages, outcomes, strict=True)):
+            if isinstance(outcome, Accepted) and message.about["reply_to"]:
+                try:
+                    if failure is None:
+                        await self._reply(message, outcome)
+                except DeliveryError as error:
+                    failure = error
+                outcomes[place] = failure or outcome
+        return outcomes
+
+    async def _reply(self, request: Incoming, accepted: Accepted) -> None:
+        """Raises a DeliveryError when the broker is not reached. A reply that it refuses is only logged: its queue is
+        gone with the sender, and a repeat would hold up all other requests."""
+        reply = accepted.reply or Reply(status=422, body=msgspec.json.encode({"id": accepted.id, "state": "refused"}))
+        client = await self._sender.get()
+        headers = {
+            **reply_headers(client, request.about["reply_to"]),
+            "correlation-id": request.about["correlation_id"] or request.about["message_id"],
+            "persistent": "true",
+            STATUS_HEADER: str(reply.status),
+        }
+        async with setup_time_limit(self._options.url, self._context):
+            try:
+                typed = body_headers(self._options.message_type, reply.body, reply.media_type)
+                await client.send({**headers, **typed}, reply.body)
+            except MaybeSent:
+                raise
+            except DeliveryError as error:
+                self._context.logger("stomp").warning("M781 the reply to %s was not sent: %s", accepted.id, error)
+
+
+# Asks the management of Artemis how many messages wait. STOMP itself has no such question.
+async def count_messages(options: BrokerOptions, context: Context, queue: str) -> Lag:
+    """The answer comes by a topic, so that nothing stays at the broker but its address. Raises DeliveryError."""
+    async with open_client(options, context) as client:
+        if not is_artemis(client):
+            raise Unavailable(f"{options.url} is not Artemis, and does not tell the lag", code="D941")
+        answers = f"esb.lag.{queue}"
+        subscription = await client.subscribe(subscribe_headers(client, "topic", answers))
+        question = {"_AMQ_ResourceName": f"queue.{queue}", "_AMQ_Attribute": "messageCount"}
+        await client.send({"destination": "activemq.management", "reply-to": answers, **question}, b"")
+        [answer] = await client.receive(subscription, 1)
+    if (found := re.fullmatch(rb"\[(\d{1,18})\]", answer.body)) is None:
+        text = one_line(answer.body.decode("utf-8", "replace"), 200)
+        raise Unavailable(f"{options.url} does not tell the lag: {text}", code="D941")
+    return Lag(messages=int(found[1]))
 
 
 class StompSource(BrokerOptions, frozen=True, kw_only=True):

@@ -6,23 +6,24 @@ convert it. `receiver` and `sender` have the rules of acknowledgements for an ad
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, Literal
 
-from esb_plugins.formats.hl7.blocks import HEADERS, Block, Lines, read_blocks
+from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Block, Lines, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
-from esb_plugins.formats.hl7.edits import is_of_message, resolve
+from esb_plugins.formats.hl7.edits import is_of_message, numbered_path, resolve
 from esb_plugins.formats.hl7.group_edits import drop, put
 from esb_plugins.formats.hl7.groups import divided, grouped_tree, split_name
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
-from esb_plugins.formats.hl7.joined_texts import advise_on_text, hl7_field
 from esb_plugins.formats.hl7.originals import Original, Source
+from esb_plugins.formats.hl7.paths import hl7
 from esb_plugins.formats.hl7.reader import BatchReader, read_message, read_segments
-from esb_plugins.formats.hl7.repetitions import repetition_of
+from esb_plugins.formats.hl7.repetitions import data_type_of, repetition_of
 from esb_plugins.formats.hl7.samples import ADMISSION
-from esb_plugins.formats.hl7.segment_check import CheckedHl7
 from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_time
 from esb_plugins.formats.hl7.trees import MESSAGES, POSITION, TreeBuilder, listed, message_tree
@@ -38,15 +39,89 @@ from esb import (
     EncodeError,
     Encoding,
     Envelope,
+    ExpressionError,
     MessageError,
     OptionError,
     Part,
     Reach,
     Sample,
     Size,
+    TreePath,
     TreeRules,
     hook,
 )
+
+_SINGLE_TYPES = frozenset(("ST", "TX", "FT", "ID", "IS", "NM", "SI", "DT", "TM", "DTM", "TS", "GTS"))
+"""Data types without components. The second component of TS is not in use."""
+
+
+def hl7_field(text: Any) -> Any:
+    """`hl7Field("DOE^JANE")`: the value of a field that is written with the usual separators and escapes."""
+    if isinstance(text, list):
+        fields = [hl7_field(item) for item in text]
+        return [item for field in fields for item in (field if isinstance(field, list) else [field])]
+    if not isinstance(text, str):
+        raise ExpressionError('hl7Field takes a text, or a list of texts: hl7Field("DOE^JANE")', code="M254")
+    return separators_of().read(text)
+
+
+def advise_on_text(keys: tuple[str, ...], function: str, text: str) -> str:
+    """The remedy for a text with separators at a field that has components; see `TreeRules.joined_text`."""
+    field = _composite_field(".".join(keys))
+    if not field:
+        return ""
+    if function == "hl7":
+        source = _composite_field(text)
+        hint = f"copy the field itself, as in body.{source}, or write hl7Field(hl7(...))"
+        return hint if source else ""
+    if function == "==":
+        return f'compare one component, or hl7(body, "{field.replace(".", "-")}")' if "^" in text else ""
+    if function or field == "MSH.9" or not {"^", "~"} & set(text):
+        return ""
+    return f"write hl7Field(...) around the text, or set {field}.1 if the separators belong to the text"
+
+
+@lru_cache(1024)
+def _composite_field(path: str) -> str:
+    """The segment and the number of the field that a path ends with, when it can have components; else ""."""
+    try:
+        keys = numbered_path(TreePath.parse(f"body.{path.replace('-', '.')}", ("body",), choices=True)).path.keys
+    except (ValueError, MessageError):
+        return ""
+    if len(keys) < 2 or not SEGMENT_NAME.fullmatch(keys[-2]) or not keys[-1].isdigit():
+        return ""
+    return "" if data_type_of(*keys[-2:]) in _SINGLE_TYPES else ".".join(keys[-2:])
+
+
+# Refuses `hl7(item, "PID-3")` for an item that is another segment. Only the message has the name of a segment.
+class CheckedHl7:
+    """The function `hl7()` of expressions."""
+
+    wants_scope = True
+
+    def __call__(self, scope: Mapping[str, Any], tree: Any, path: Any) -> Any:
+        value = hl7(tree, path)
+        if POSITION in tree and (name := _other_name(scope.get("body"), tree, path[:3])):
+            hint = f'write hl7(body, "{path:.80}")'
+            raise ExpressionError(f"hl7: this segment is {name}, not {path[:3]}; {hint}", code="M254")
+        return value
+
+
+def _other_name(message: Any, segment: Mapping[str, Any], wanted: str) -> str:
+    """The name that a segment has in the message, unless that is the wanted one. "" also when it is not there."""
+    if not isinstance(message, Mapping) or any(map(str.isupper, map(str, segment))):
+        return ""  # a group is asked for its members
+    named = listed(message.get(wanted))
+    at = bisect_left(named, _position(segment), key=_position)
+    if at < len(named) and named[at] is segment:
+        return ""
+    names = (name for name, value in message.items() if any(item is segment for item in listed(value)))
+    return next((str(name) for name in names if name != wanted and len(str(name)) == 3), "")
+
+
+def _position(segment: Any) -> int:
+    at = segment.get(POSITION) if isinstance(segment, Mapping) else None
+    return at if type(at) is int else 0
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -6,12 +6,12 @@ from __future__ import annotations
 import codecs
 import re
 import sys
+from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, overload
 
 from esb_plugins.formats.hl7.charsets import Charsets
-from esb_plugins.formats.hl7.segment_texts import SegmentTexts
 from esb_plugins.formats.hl7.separators import Separators, separators_of
 
 from esb import DecodeError, refuse_other_format
@@ -34,6 +34,32 @@ _USUAL_LINE_END: Final = re.compile(r"(\r[\r\0 \t]*)")
 """The same as both, and faster, for a text without line feeds, 1A and 1C."""
 _FIRST_LINE_END: Final = re.compile(rb"[\r\n\x1c][\r\n\x1c\x1a\0 \t]*")
 _FIRST_LINE: Final = re.compile(rb"[^\r\n\x1c]*")
+
+
+class SegmentTexts(Sequence[str]):
+    """Decodes a segment each time it is asked for."""
+
+    def __init__(self, content: bytes, encoding: str) -> None:
+        self._content = memoryview(content)
+        self._encoding = encoding
+        self._starts, self._stops = array("q"), array("q")
+
+    def add(self, start: int, size: int) -> None:
+        """Adds the segment that has `size` bytes from `start` on."""
+        self._starts.append(start)
+        self._stops.append(start + size)
+
+    def __len__(self) -> int:
+        return len(self._starts)
+
+    @overload
+    def __getitem__(self, at: int) -> str: ...
+    @overload
+    def __getitem__(self, at: slice) -> list[str]: ...
+    def __getitem__(self, at: int | slice) -> str | list[str]:
+        if isinstance(at, slice):
+            return [self[each] for each in range(len(self))[at]]
+        return str(self._content[self._starts[at] : self._stops[at]], self._encoding)
 
 
 class Block(NamedTuple):

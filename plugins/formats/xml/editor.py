@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
 from esb_plugins.formats.xml.jsonml import JsonmlReader
-from esb_plugins.formats.xml.kept_attributes import keep_attributes
 from esb_plugins.formats.xml.large_document import LARGE_BYTES, NeedsWholeDocument, read_in_chunks
 from esb_plugins.formats.xml.options import Loss
 from esb_plugins.formats.xml.origin import LOSSES, Origin, detect_losses
 from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding, prolog_end
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
-from esb_plugins.formats.xml.reader import Reader
-from esb_plugins.formats.xml.spelling import MAX_TAGS, respell
+from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
 from esb_plugins.formats.xml.tree_keys import TreeKeys
 from esb_plugins.formats.xml.value_types import TYPE_TAG, restore_types
 from esb_plugins.formats.xml.writer import Writer, encode_text
@@ -27,7 +26,113 @@ from msgspec.structs import replace
 
 from esb import EncodeError
 
+MAX_TAGS: Final = 200_000
+"""A document with more tags keeps the spelling of lxml: the comparison would take seconds."""
+_PIECE: Final = re.compile(
+    r"""<!--.*?-->|(?><!\[CDATA\[.*?\]\]>)++|<\?.*?\?>|</[^>]*+>"""
+    r"""|<(?>[^>"']++|"[^"]*+"|'[^']*+')*+(?:(?<=/)>|>(?:</[^>]*+>)?)|[^<]++""",
+    re.DOTALL,
+)
+"""An element without content is one piece, whether it has an end tag or not."""
+_ATTRIBUTE: Final = re.compile(r"""(?<=\s)([^\s=]++)\s*+=\s*+(?:"[^"]*+"|'[^']*+')""")
+
 _STANDALONE: Final = re.compile(rb"""<\?xml [^>]*?(\sstandalone\s*=\s*["'](?:yes|no)["'])""")
+
+
+# Gives the tags and texts of an edited document the spelling that they had in its original. lxml writes `&#228;` as
+# `ä`, `<a></a>` as `<a/>`, and all quotes and line ends in one way. Each piece is only replaced by one that lxml has
+# written in the same way, so the content of the document cannot change.
+def _pieces(text: str) -> Iterator[tuple[str, str]]:
+    """Yields each piece after its context: for a text that is the name of the tag before it."""
+    name = ""
+    for found in _PIECE.finditer(text):
+        piece = found[0]
+        if piece[0] == "<":
+            name = piece[:80].partition(" ")[0].removesuffix(">")
+        yield name, piece
+
+
+def respell(edited: str, unedited: str, original: str) -> str:
+    """`edited` and `unedited` are the root element as lxml has written it after and before the changes. `original`
+    begins with the root element as it came."""
+    if "<![CDATA[]]>" in original:  # lxml may drop it, and then the pieces would not pair
+        return edited
+    spellings: dict[tuple[str, str], deque[str]] = defaultdict(deque)
+    attributes: dict[tuple[str, str], str] = {}
+    for (name, usual), found in zip(_pieces(unedited), _PIECE.finditer(original), strict=False):
+        written = found[0]
+        if (usual[0] == "<") != (written[0] == "<") or (usual[0] == "<" and not written.startswith(name[:2])):
+            return edited
+        spellings[name, usual].append(written)
+        if usual != written and _is_start_tag(usual):
+            own = {attribute[1]: attribute[0] for attribute in _ATTRIBUTE.finditer(written)}
+            attributes |= {(name, item[0]): own.get(item[1], item[0]) for item in _ATTRIBUTE.finditer(usual)}
+
+    def spell(name: str, piece: str) -> str:
+        if known := spellings.get((name, piece)):
+            return known.popleft() if len(known) > 1 else known[0]
+        if attributes and _is_start_tag(piece):
+            return _ATTRIBUTE.sub(lambda item: attributes.get((name, item[0]), item[0]), piece)
+        return piece.replace("\n", "\r\n") if piece.isspace() and has_cr else piece
+
+    has_cr = "\r\n" in original
+    return "".join(spell(name, piece) for name, piece in _pieces(edited))
+
+
+def _is_start_tag(piece: str) -> bool:
+    return piece[0] == "<" and piece[1] not in "/!?"
+
+
+def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -> Any:
+    """The new tree, in which a single value in the place of an element has the attributes of that element.
+
+    `keep_null`: null is written as an element, so that it has attributes too. Raises EncodeError for a list of single
+    values when it is not known which value belongs to which element.
+    """
+    if isinstance(old, list) or isinstance(new, (list, tuple)):
+        return _keep_in_list(_as_list(old), new, place, keep_null)
+    if not isinstance(old, Mapping):
+        return new
+    if not isinstance(new, Mapping):
+        attributes = _attributes(old)
+        if not attributes or (new is None and not keep_null):
+            return new
+        return attributes if new == "" else {**attributes, TEXT_KEY: new}
+    changed = {}
+    for key, value in new.items():
+        if key in old and not key.startswith(("@", "#")):
+            restored = keep_attributes(old[key], value, f"{place}.{key}", keep_null=keep_null)
+            if restored is not value:
+                changed[key] = restored
+    return {**new, **changed} if changed else new
+
+
+def _keep_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
+    items = _as_list(new)
+    if len(old) == len(items) == 1:
+        restored = keep_attributes(old[0], items[0], place, keep_null=keep_null)
+        return new if restored is items[0] else [restored]
+    values = {repr(item) for item in items if not isinstance(item, Mapping)}
+    if not values or not any(map(_attributes, old)):
+        return new
+    if [bool(_attributes(item)) for item in old] == [bool(_attributes(item)) for item in items]:
+        return new  # each element with attributes has some again
+    before, after = {repr(item) for item in old}, {repr(item) for item in items}
+    if not values <= before and any(_attributes(item) and repr(item) not in after for item in old):
+        message = (
+            f"{place} had several elements with attributes, and single values are in their place. Write the values as "
+            f'objects with their attributes, for example {{"{TEXT_KEY}": ..., "@id": ...}}'
+        )
+        raise EncodeError(message, code="M222", place=place)
+    return new
+
+
+def _as_list(value: Any) -> list[Any]:
+    return list(value) if isinstance(value, (list, tuple)) else [value]
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    return {key: item for key, item in value.items() if key.startswith("@")} if isinstance(value, Mapping) else {}
 
 
 class ParsedDocument(Struct, frozen=True):

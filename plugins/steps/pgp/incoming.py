@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import bz2
 import os
+import re
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from tempfile import TemporaryFile
@@ -12,9 +15,15 @@ from esb_plugins.steps.pgp import verdict
 from esb_plugins.steps.pgp.gnupg import GpgFault, Report
 from esb_plugins.steps.pgp.keyring import FAULT_CODE, Imported, Keyring
 from esb_plugins.steps.pgp.options import DecryptOptions, VerifyOptions
-from esb_plugins.steps.pgp.text_mode import has_lone_cr
 
-from esb import Context, Message, MessageError, Parked, Size
+from esb import Context, Decompressor, Message, MessageError, Parked, Size, file_of
+
+_COMPRESSED, _LITERAL, _CLEAR_TEXT = 8, 11, 63
+"""Types of packets. gpg puts the last one before a clear text, whose CRs it keeps."""
+_STORED, _BZIP2 = 0, 3
+_CHUNK_BYTES: Final = 262_144
+_TO_THE_END: Final = 1 << 62
+_LONE_CR: Final = re.compile(rb"\r[^\r\n]")
 
 MAX_WHOLE_BYTES: Final = Size(256_000_000)
 """The default of `max_size` for a content that is held in memory. OpenPGP compresses, so a small body can be large."""
@@ -23,6 +32,60 @@ MAX_STREAMED_BYTES: Final = Size(10_000_000_000)
 CHUNK_BYTES: Final = 262_144
 _BINARY_MODE: Final = "62"
 _NO_SPACE: Final = "the folder for temporary files is full; make room, or set TMPDIR"
+
+
+# Looks at the text in the packets of a message (RFC 4880, 4.2). gpg removes each CR from a body in text mode, also one
+# without LF, as between the segments of HL7. It has no option against that, and does not report it.
+def has_lone_cr(packets: IO[bytes]) -> bool:
+    """Takes packets that gpg has accepted, without armor and encryption. Raises ValueError for bad compressed data."""
+    last = b""
+    for chunk in _text(packets):
+        if _LONE_CR.search(last + chunk):
+            return True
+        last = chunk[-1:]
+    return False
+
+
+def _text(packets: IO[bytes]) -> Iterator[bytes]:
+    while tag := _number(packets):
+        kind, body = tag & 0x3F if tag & 0x40 else tag >> 2 & 0x0F, file_of(_body(packets, tag))
+        if kind == _COMPRESSED:
+            yield from _text(_decompressed(body))
+        elif kind == _LITERAL:
+            body.read(1)
+            body.read(_number(body) + 4)  # the name and the time
+            yield from _chunks(body)
+        if kind in (_COMPRESSED, _LITERAL, _CLEAR_TEXT):
+            return
+        deque(_chunks(body), 0)
+
+
+def _decompressed(body: IO[bytes]) -> IO[bytes]:
+    method = _number(body)
+    if method == _BZIP2:
+        return bz2.BZ2File(body)
+    return body if method == _STORED else file_of(Decompressor("deflate").unpack(_chunks(body)))
+
+
+def _body(packets: IO[bytes], tag: int) -> Iterator[bytes]:
+    if not tag & 0x40:  # the old format
+        yield from _chunks(packets, _TO_THE_END if tag & 3 == 3 else _number(packets, 1 << (tag & 3)))
+        return
+    while 224 <= (size := _number(packets)) < 255:  # partial lengths
+        yield from _chunks(packets, 1 << (size & 0x1F))
+    if size >= 192:
+        size = _number(packets, 4) if size == 255 else (size - 192) * 256 + _number(packets) + 192
+    yield from _chunks(packets, size)
+
+
+def _chunks(file: IO[bytes], size: int = _TO_THE_END) -> Iterator[bytes]:
+    while chunk := file.read(min(size, _CHUNK_BYTES)):
+        size -= len(chunk)
+        yield chunk
+
+
+def _number(file: IO[bytes], size: int = 1) -> int:
+    return int.from_bytes(file.read(size))
 
 
 class Unwrap:

@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from typing import Final, Literal
 
 from esb_plugins.steps.pgp.gnupg import SHORT_TIMEOUT_S, GpgFault, Home
-from esb_plugins.steps.pgp.keys import Key, read_listing
 from msgspec import Struct
 
 from esb import Context, EsbError, Parked, describe
@@ -22,6 +21,44 @@ MIN_BYTES_PER_S: Final = 200_000
 FAULT_CODE: Final = "M862"
 
 Role = Literal["decrypt", "verify", "encrypt", "sign"]
+
+
+class Key(Struct, frozen=True):
+    """A primary key with its subkeys. `ends` has the time until which it encrypts ("e") and signs ("s"): infinite when
+    it never ends, and missing when it has no such key that is not revoked."""
+
+    fingerprint: str
+    is_private: bool
+    ends: dict[str, float]
+
+
+def read_listing(listing: str) -> list[Key]:
+    """The keys in the output of `gpg --with-colons`."""
+    groups: list[list[list[str]]] = []
+    for fields in (line.split(":") for line in listing.split("\n")):
+        if fields[0] in ("pub", "sec"):
+            groups.append([])
+        if groups:
+            groups[-1].append(fields)
+    return [_read_key(records) for records in groups]
+
+
+def _read_key(records: list[list[str]]) -> Key:
+    primary = records[0]
+    usable = [fields for fields in records if fields[0] in ("pub", "sec", "sub", "ssb") and _is_valid(fields)]
+    ends: dict[str, float] = {}
+    for fields in usable if _is_valid(primary) else ():
+        for purpose in {"e", "s"} & set(fields[11]):
+            ends[purpose] = max(ends.get(purpose, 0.0), min(_end(fields), _end(primary)))
+    return Key(next(fields[9] for fields in records if fields[0] == "fpr"), primary[0] == "sec", ends)
+
+
+def _is_valid(fields: list[str]) -> bool:
+    return fields[1] not in ("r", "i")
+
+
+def _end(fields: list[str]) -> float:
+    return float(fields[6]) if fields[6] else math.inf
 
 
 class NoSecret(GpgFault):

@@ -6,7 +6,7 @@ import gzip
 import zlib
 
 import pytest
-from esb_plugins.adapters.amqp import packing
+from esb_plugins.adapters.amqp import incoming as packing
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.properties import Properties

@@ -6,7 +6,7 @@ import errno
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.file import unread_files
+from esb_plugins.adapters.file import source as unread_files
 from esb_plugins.file_kit import file_names, source_rules
 from support.dry_runs import HEAD, run_command
 from support.file_bus import file_bus

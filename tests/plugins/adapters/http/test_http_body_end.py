@@ -15,9 +15,8 @@ from typing import Any
 
 import pytest
 import uvloop
-from esb_plugins.adapters.http.body_end import shows_its_end
 from esb_plugins.adapters.http.client import Client, ClientSettings
-from esb_plugins.adapters.http.connection import ClientConnection, Response
+from esb_plugins.adapters.http.connection import ClientConnection, Response, shows_its_end
 from support.certificates import Authority
 from support.file_bus import file_bus
 from support.waiting import until

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import uvloop
 from esb_plugins.adapters.mail import SMTP_SOURCE
-from esb_plugins.adapters.mail.mail_data import MailData
+from esb_plugins.adapters.mail.smtp_source import MailData
 from support.bus_process import is_open
 from support.certificates import Authority
 from support.mails import mail_with, zip_with

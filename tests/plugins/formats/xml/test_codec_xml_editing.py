@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from esb_plugins.formats.xml.kept_attributes import keep_attributes
+from esb_plugins.formats.xml.editor import keep_attributes
 from hypothesis import given, reject
 from hypothesis import strategies as st
 from lxml import etree

@@ -1,0 +1,148 @@
+"""Checks targets, and the recipients and steps that send to them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from esb.config.lint.body_state import expressions_in, option_place
+from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.sections.target_references import order_origin
+from esb.config.toml.diagnostics import Diagnostics
+
+_HINT: Final = "name a target that responds, or send to this one with to"
+
+_ACCEPTS_409: Final = re.compile(r"\bstatus\s*(?:==\s*|in\s*\[[^\]]*)\b409\b")
+
+
+def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports delay and expire steps before a split, since the parts have their own time, and before a topic, and
+    delays before an ordered target."""
+    for route in config.routes.values():
+        bodies = [step.effect.body for step in route.do]
+        for step in route.do[: bodies.index("parts")] if "parts" in bodies else ():
+            if step.effect.timing:
+                name = step.component.name
+                message = f'route "{route.name}": {name} before a split has no effect on the parts'
+                diagnostics.add(
+                    (*step.place, step.component.name), "E366", message, "move it after the split", key=True
+                )
+        for steps, to in _paths_to_recipients(route):
+            if to.topic is not None and any(step.effect.timing for step in (*steps, *to.do)):
+                message = f'route "{route.name}": delay and expire have no effect on a published event'
+                diagnostics.add(to.place, "E607", message, "remove them, or move them to the subscribing routes")
+            target = config.targets.get(to.target or "")
+            if target is None or target.order_by is None:
+                continue
+            if any(step.effect.timing == "delays" for step in (*steps, *to.do, *target.do)):
+                message = f'route "{route.name}": delay cannot be combined with the order_by of {target.name}'
+                message += order_origin(target)
+                diagnostics.add(to.place, "E367", message, "remove delay or order_by")
+
+
+def _paths_to_recipients(route: RouteSpec) -> Iterator[tuple[Sequence[StepSpec], RecipientSpec]]:
+    """Each item of a `to` with the steps in front of it."""
+    yield from ((route.do, to) for to in route.to)
+    yield from (((*route.do, *case.do), to) for case in route.cases for to in case.to)
+
+
+def check_responses(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports each request to a target that declares that it gives no response, and each route that cannot take
+    the responses that it gets."""
+    for route in config.routes.values():
+        for to in route.recipients:
+            if to.response is not None:
+                place = (*to.place, "response")
+                _check_target(config, route, to.name, place, diagnostics, is_needed=True)
+                _check_route(route, config.routes.get(to.response), place, diagnostics)
+        for step in route.do:
+            for name in step.callees if step.effect.responses else ():
+                is_needed = step.effect.responses == "needed"
+                _check_target(config, route, name, option_place(step, name), diagnostics, is_needed=is_needed)
+
+
+def _check_route(route: RouteSpec, taking: RouteSpec | None, place: Place, diagnostics: Diagnostics) -> None:
+    if taking is None:
+        return
+    subject = f'route "{route.name}": route "{taking.name}"'
+    if not taking.from_route:
+        hint = f"write from = {{ route = true }} in [route.{taking.name}]"
+        diagnostics.add(place, "E183", f"{subject} does not accept messages from other routes", hint)
+    elif taking.once is not None:
+        hint = f"name a route without once, which sends the message to {taking.name}"
+        diagnostics.add(place, "E622", f"{subject} has once, which cannot be used for responses", hint)
+
+
+def _check_target(
+    config: Config, route: RouteSpec, name: str, place: Place, diagnostics: Diagnostics, *, is_needed: bool
+) -> None:
+    target = config.targets.get(name)
+    if target is not None and target.responds == "no":
+        report, code = (diagnostics.add, "E820") if is_needed else (diagnostics.warn, "W820")
+        message = f'route "{route.name}": target "{name}" gives no response'
+        report(place, code, message, target.component.response_hint or _HINT)
+
+
+def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
+    """A group has the order for its members, and a routing slip for its stops."""
+    ordered_elsewhere = {name for target in config.targets.values() for name in target.members}
+    for route in config.routes.values():
+        ordered_elsewhere |= {to.target or "" for to in route.recipients if to.choice is not None and to.choice.slip}
+    for target in config.targets.values():
+        if target.order_by is not None or target.is_unordered or target.name in ordered_elsewhere:
+            continue
+        receivers = [target, *(config.targets[name] for name in target.members if name in config.targets)]
+        if any("ordered" in receiver.traits for receiver in receivers):
+            message = f'target "{target.name}" has no order_by: after a failure its messages overtake each other'
+            hint = 'write order_by = "all", a key such as "{body.id}", or "none" if the order does not matter'
+            diagnostics.warn(target.place, "W780", message, hint, key=True)
+
+
+def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
+    """With a broker any node delivers, and only one has the source."""
+    if config.bus.broker == "embedded":
+        return
+    sources = (source for route in config.routes.values() for source in route.sources)
+    lines = {source.main_value for source in sources if "line" in source.traits}
+    for target in config.targets.values():
+        if "line" in target.traits and target.main_value in lines:
+            message = f'target "{target.name}" shares its connection with a source, but another node may deliver to it'
+            diagnostics.warn(target.place, "W783", message, "run both in a bus without a broker", key=True)
+
+
+def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports targets that append such bodies or send them in batches, and rows of them that no step writes."""
+    for route in config.routes.values():
+        for case_steps, recipients in [((), route.to), *((case.do, case.to) for case in route.cases)]:
+            for to in recipients:
+                if (target := config.targets.get(to.target or "")) is not None:
+                    _check_steps([*route.do, *case_steps, *to.do, *target.do], route, to, target, diagnostics)
+
+
+def _check_steps(
+    steps: Sequence[StepSpec], route: RouteSpec, to: RecipientSpec, target: TargetSpec, diagnostics: Diagnostics
+) -> None:
+    shaping = [step for step in steps if step.effect.body != "same"]
+    last = next((step for step in reversed(shaping) if step.effect.body != "parts"), None)
+    if last is None or "packed" not in last.codec_traits:
+        return
+    prefix, appends = f'route "{route.name}": ', target.component.heads
+    if last is not shaping[-1]:
+        if not any(step.effect.edits for step in steps):  # a changed body has this warning already
+            message = f"{prefix}the rows of {last.main_value} for {target.name} are sent as JSON"
+            diagnostics.warn(to.place, "W301", message, 'write it explicitly: { write = "json" }')
+    elif target.batch is not None or (appends is not None and appends(target.options)):
+        message = f"{prefix}{target.name} joins its bodies, and those of {last.main_value} cannot be joined"
+        diagnostics.add(to.place, "E890", message, "remove append or batch, and collect the rows with a gather")
+
+
+def check_conflict_status(config: Config, diagnostics: Diagnostics) -> None:
+    """Warns of an `ok` that accepts every 409 from a target that gets an Idempotency-Key."""
+    for target in config.targets.values():
+        if not (target.id_header or "").lower().endswith("idempotency-key"):
+            continue
+        for ok, place in expressions_in(target):
+            if place == (*target.place, "ok") and _ACCEPTS_409.search(ok) and "reply" not in ok:
+                message = f'target "{target.name}": 409 to an Idempotency-Key means "in progress", not "delivered"'
+                diagnostics.warn(place, "W312", message, "remove 409 from ok")
