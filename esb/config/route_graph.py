@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -21,7 +21,7 @@ class RouteGraph(Struct, frozen=True):
     """The routes with these kinds of edge. A name that is no route is left out."""
 
     routes: Mapping[str, RouteSpec]
-    edges: Collection[Edge]
+    edges: tuple[Edge, ...]
 
     def following(self, name: str) -> list[str]:
         """The routes that a message of this route may enter next."""
@@ -57,11 +57,11 @@ class RouteGraph(Struct, frozen=True):
             found |= more
         return found
 
-    def _edges_of(self, route: RouteSpec) -> Iterator[str | None]:
+    def _edges_of(self, route: RouteSpec) -> Iterator[str]:
         for to in route.recipients:
-            if "handover" in self.edges:
+            if "handover" in self.edges and to.route is not None:
                 yield to.route
-            if "response" in self.edges:
+            if "response" in self.edges and to.response is not None:
                 yield to.response
             if "topic" in self.edges and to.topic is not None:
                 yield from self._subscribers(to.topic)

@@ -45,7 +45,7 @@ def routes(tmp_path_factory):
 
 @pytest.mark.parametrize("edge", ALL_EDGES)
 def test_a_graph_has_only_its_kinds_of_edge(routes, edge):
-    graph = RouteGraph(routes, [edge])
+    graph = RouteGraph(routes, (edge,))
     assert [route.name for route in graph.reached(["first"])] == ["first", edge]
     assert {"first", edge} == graph.feeding([edge])
     assert graph.preceding()[edge] == ["first"]
