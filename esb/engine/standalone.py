@@ -24,7 +24,7 @@ from msgspec import Raw
 from esb.clock import Clock
 from esb.config.model import TargetSpec
 from esb.engine.delivery.lane import Lane
-from esb.engine.delivery.lane_context import LocalOutcomes
+from esb.engine.delivery.lane_context import LaneSource, LocalOutcomes
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.peers import NodeReplies, Notice
 from esb.engine.routing.reply_correlation import PendingReplies
@@ -38,7 +38,6 @@ from esb.engine.store.records import NewDelivery
 from esb.engine.store.store import Store
 from esb.errors import Busy, EsbError
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.nodes.lane_source import LaneSource
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.workers.ownership import Ownership

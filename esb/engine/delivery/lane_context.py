@@ -139,3 +139,15 @@ def policies_of(config: Config) -> dict[str, RetryPolicy]:
 def keeps_sent(config: Config, route: str) -> bool:
     """Whether the deliveries of a route store the records of their requests."""
     return config.routes.get(route, config.defaults).retain.sent != 0.0
+
+
+class LaneSource(Struct, frozen=True, kw_only=True):
+    """The queue of a lane, and the parts that receive its outcomes."""
+
+    queue: DeliveryQueue
+    outcomes: Outcomes
+    pending_replies: PendingReplies
+    owns_key: Callable[[str], bool | None]
+    """Returns whether this node has the state of an order key; None while that is not known."""
+    is_local: bool
+    """Whether all deliveries are from this node's store."""

@@ -4,16 +4,12 @@ store."""
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
 
-from esb.config.model import Config, RouteSpec, TargetSpec, TopicSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
-from esb.config.sections.callable_routes import has_answers_step
-from esb.config.sections.part_keys import part_once
-from esb.config.sections.stateful import is_stateful
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.model import Config
+from esb.features.cluster.route_groups import (
+    group_routes,
+)
 from esb.plugin.interfaces import Incoming
-from esb.plugin.remote_steps import requested_route
 
 
 def key_owner(key: str, count: int) -> int:
@@ -73,72 +69,3 @@ class Ownership:
         if message.source_id is None or message.position is not None:
             return None
         return source_message_owner(message.source_id, self._count)
-
-
-def group_routes(config: Config) -> Mapping[str, str]:
-    """The group of each route that shares a resource with others, by route name."""
-    resources = {name: set(_shared_resources(config, route)) for name, route in config.routes.items()}
-    for name in {thing for things in resources.values() for thing in things if thing.startswith("route ")}:
-        resources[name.removeprefix("route ")].add(name)
-    groups_by_route: dict[str, str] = {}
-    ungrouped = {name: things for name, things in resources.items() if things}
-    while ungrouped:
-        first, shared = ungrouped.popitem()
-        members = {first}
-        while joined := {name for name, things in ungrouped.items() if things & shared}:
-            members |= joined
-            shared = shared.union(*(ungrouped.pop(name) for name in joined))
-        groups_by_route |= dict.fromkeys(members, min(shared))
-    return groups_by_route
-
-
-def _shared_resources(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys or state
-    that they may enter. With a broker the state has an owner for each key instead."""
-    graph, is_embedded = RouteGraph(config.routes, DIRECT_EDGES), config.bus.broker == "embedded"
-    if is_embedded and (_needs_one_store(route) or _splits_files(route)):
-        yield f"route {route.name}"
-    yield from (f"route {name}" for name in _awaited_routes(config, route))
-    yield from (f"line {source.main_value}" for source in route.sources if "line" in source.traits)
-    for here in graph.reached([route.name]):
-        yield from (f"line {target.main_value}" for target in _reached(config, here) if "line" in target.traits)
-        for to in here.recipients:
-            if to.topic is not None and config.topics.get(to.topic, TopicSpec()).partition_by is not None:
-                yield f"topic {to.topic}"
-            target = config.targets.get(to.target or "")
-            if target is not None and target.order_by is not None:
-                yield f"target {target.name}"
-        for following in (config.routes[name] for name in graph.following(here.name)):
-            if following.once is not None or (is_embedded and _needs_one_store(following)):
-                yield f"route {following.name}"
-            yield from (f"route {name}" for name in _awaited_routes(config, following))
-
-
-def _reached(config: Config, route: RouteSpec) -> Iterator[TargetSpec]:
-    """The targets that get messages or requests of this route, with the members of groups."""
-    names = [to.target or "" for to in route.recipients]
-    names += [
-        name for step in steps_before_delivery(route, config.targets) for name in (*step.target_names, *step.callees)
-    ]
-    for target in (config.targets[name] for name in names if name in config.targets):
-        yield target
-        yield from (config.targets[name] for name in target.members if name in config.targets)
-
-
-def _needs_one_store(route: RouteSpec) -> bool:
-    """Whether the route's messages depend on each other in a way that is unknown when they are accepted."""
-    return is_stateful(route) or part_once(route) is not None
-
-
-def _splits_files(route: RouteSpec) -> bool:
-    """Whether a file of the route can correct an earlier one, which only the store of that file knows."""
-    has_files = any("files" in source.traits for source in route.sources)
-    return has_files and any(step.effect.body == "parts" for step in route.do)
-
-
-def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The routes whose messages complete the replies that this route's senders wait for."""
-    for reply in (route.call_reply, *(source.reply for source in route.sources)):
-        name = requested_route(reply.target or "") or ""
-        if name in config.routes and has_answers_step(steps_before_delivery(config.routes[name], config.targets)):
-            yield name

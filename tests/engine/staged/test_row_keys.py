@@ -14,7 +14,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import HeldQueue
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.features.workers.ownership import group_routes
+from esb.features.cluster.route_groups import group_routes
 from esb.testing.harness import Harness, open_harness
 
 ACTION = OperatorAction(what="test")

@@ -18,6 +18,7 @@ from esb.config.model import Config, ReplySpec, TargetSpec
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.reply_correlation import PendingReplies
@@ -33,7 +34,6 @@ from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
-from esb.features.cluster.nodes.lane_source import LaneSource
 from esb.features.cluster.nodes.leases import Leases
 from esb.features.cluster.nodes.lost_frames import LostFrames
 from esb.features.cluster.nodes.membership import Membership

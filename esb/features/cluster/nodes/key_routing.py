@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -29,15 +29,12 @@ from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, Sto
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.nodes.order_keys import LOCK_POLL_S, PARTITION_COUNT, order_key
+from esb.features.cluster.nodes.key_partitions import LOCK_POLL_S, PARTITION_COUNT, KeyPartitions, order_key
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.store import key_owner_messages
 from esb.plugin.interfaces import Component, Context, Receipt
 from esb.plugin.remote_steps import Answer
-
-if TYPE_CHECKING:
-    from esb.features.cluster.nodes.key_partitions import KeyPartitions
 
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""
