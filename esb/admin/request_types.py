@@ -321,14 +321,6 @@ class SwitchRequest(ChangeRequest, total=False):
     table: str
 
 
-class PromoteRequest(ChangeRequest, total=False):
-    proven: bool
-
-
-class ComparedRequest(Withholding, total=False):
-    target: str
-
-
 # Operation
 
 
@@ -390,14 +382,3 @@ class BackupRequest(Action):
 
 class ForgetNodeRequest(Named, Action, total=False):
     unheard: bool
-
-
-class SetCounterRequest(ActionWithReason):
-    name: str
-    number: Annotated[int, {"minimum": 1, "maximum": 999_999_999}]
-    lower: NotRequired[bool]
-
-
-class CloseAcksRequest(ActionWithReason):
-    ids: NotRequired[list[str]]
-    target: NotRequired[str]

@@ -16,7 +16,7 @@ import msgspec
 
 from esb.cli.log_fields import subject_fields
 from esb.cli.terminal import escape_document
-from esb.features.canary.canary_trial import is_live_record
+from esb.engine.routing.previews import is_live_record
 from esb.redaction import printable
 
 ECS_VERSION = "8.11.0"

@@ -56,11 +56,12 @@ from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison
 from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.sender_digests import SenderDigests
-from esb.features.shadow.shadow_comparison import ShadowComparer, answer_reader, compared_targets
+from esb.features.shadow.shadow_comparison import ShadowComparer, compared_targets
 from esb.features.tables.row_uses import RowUses
 from esb.features.workers.rpc_server import AllWorkers, RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_open, esb_slots
+from esb.message.diff import answer_reader
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets

@@ -30,7 +30,7 @@ from esb.engine.standalone import (
 from esb.engine.store.store import Store
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.counters.counter_owner import CounterClient, CounterOwner, LocalOwner, WorkerOwner
+from esb.features.counters.owner import CounterClient, CounterOwner, LocalOwner, WorkerOwner
 from esb.features.workers.message_forwarding import MessageForwarding
 from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership
@@ -69,7 +69,7 @@ class Cluster:
         if config.bus.broker != "embedded":
             from esb.features.cluster.nodes.group_node import GroupNode
             from esb.features.cluster.nodes.topic_bridge import TopicBridge
-            from esb.features.counters.counter_node import NodeOwner
+            from esb.features.counters.node_owner import NodeOwner
 
             node = GroupNode(config, store, services, clock, pending_replies, replies, enqueue)
             self.node = node

@@ -27,3 +27,8 @@ def without_variables(source: Mapping[str, Any]) -> Mapping[str, Any]:
     if VARIABLES_KEY not in source:
         return source
     return {name: value for name, value in source.items() if name != VARIABLES_KEY}
+
+
+def with_pair(values: Mapping[str, str], pair: str, target: str) -> Mapping[str, str]:
+    """The values of a delivery, marked for comparison."""
+    return {**values, PAIR_KEY: f"{pair} {target}"}

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from esb.errors import MessageError
+from esb.message.content_type import ContentType
 from esb.message.masking import Mask
 from esb.redaction import one_line, shown
 
@@ -84,3 +86,16 @@ def _diff_lines(before: bytes, after: bytes, mask: Mask) -> Iterator[str]:
     for line in difflib.unified_diff(old, new, n=0, lineterm=""):
         if not line.startswith(("---", "+++", "@@")):
             yield one_line(line, 80)
+
+
+def answer_reader(codec: Callable[[str, Mapping[str, Any]], Any]) -> TreeReader:
+    """A function that parses answers in JSON and XML, and returns None for any other."""
+
+    def read(body: bytes, media: str) -> Any:
+        try:
+            declared = ContentType.parse(media)
+            return codec("xml" if declared.format == "xml" else "json", {}).decode(declared.to_utf_8(body)).tree
+        except MessageError:
+            return None
+
+    return read

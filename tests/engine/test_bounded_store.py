@@ -26,7 +26,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes
 from esb.engine.store.startup import count_crashes
-from esb.features.caller_limits.caller_counts import CallerCounts
+from esb.features.caller_limits.counts import CallerCounts
 from esb.features.cluster.store import broker_sent, cluster_keys
 from esb.features.cluster.store.cluster_keys import ClusterKey
 from esb.features.drafts import queries as drafts

@@ -43,7 +43,7 @@ LIBRARY_OWNERS = {
 
 IMPORTED_LATE = (
     "esb.features.workers.workers_api",
-    "esb.features.counters.counter_node",
+    "esb.features.counters.node_owner",
     "esb.features.cluster.nodes.group_node",
     "esb.features.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",

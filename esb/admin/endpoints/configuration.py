@@ -17,8 +17,8 @@ from esb.admin.changes.config_view import compare_earlier, show_config, show_con
 from esb.admin.changes.plan_process import show_plan
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.features.canary.endpoints import canary_status, promote_canary, start_canary, undo_canary
-from esb.features.shadow.endpoints import list_comparisons, reset_comparison
+from esb.features.canary.endpoints import PromoteRequest, canary_status, promote_canary, start_canary, undo_canary
+from esb.features.shadow.endpoints import ComparedRequest, list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
@@ -142,7 +142,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="example",
         about="The differences between the responses of new and old targets",
         handler=list_comparisons,
-        request=requests.ComparedRequest,
+        request=ComparedRequest,
     ),
     Endpoint(
         method="POST",
@@ -186,7 +186,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         about="Applies the tested configuration; with proven only if esb may do that by itself and the "
         "test is complete",
         handler=promote_canary,
-        request=requests.PromoteRequest,
+        request=PromoteRequest,
         ask="all_or_none",
     ),
 )

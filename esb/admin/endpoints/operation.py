@@ -15,8 +15,8 @@ from esb.admin.operation.sources import list_sources, reset_source
 from esb.admin.operation.targets import probe_target, reclaim_deliveries, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
 from esb.features.cluster.endpoints import forget_node, list_nodes
-from esb.features.counters.acknowledgements import close_acknowledgements, list_acknowledgements
-from esb.features.counters.endpoints import confirm_counters, list_counters, set_counter
+from esb.features.counters.acknowledgements import CloseAcksRequest, close_acknowledgements, list_acknowledgements
+from esb.features.counters.endpoints import SetCounterRequest, confirm_counters, list_counters, set_counter
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(
@@ -66,7 +66,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/counters/set",
         about="Sets the next number of a counter; `lower` allows one that was given before",
         handler=set_counter,
-        request=requests.SetCounterRequest,
+        request=SetCounterRequest,
     ),
     Endpoint(
         method="POST",
@@ -87,7 +87,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/acks/close",
         about="Closes interchanges by their ids, or all refused and overdue ones of a target",
         handler=close_acknowledgements,
-        request=requests.CloseAcksRequest,
+        request=CloseAcksRequest,
     ),
     Endpoint(
         method="POST",

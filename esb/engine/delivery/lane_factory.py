@@ -24,7 +24,7 @@ from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
 from esb.features.counters.numbering import Numberer
-from esb.features.shadow.shadow_comparison import answer_reader
+from esb.message.diff import answer_reader
 from esb.plugin import blocking_adapter
 
 

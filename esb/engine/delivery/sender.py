@@ -12,6 +12,7 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
 from esb.features.counters.numbering import Numberer
+from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt
 
 
@@ -45,3 +46,12 @@ class DirectSender:
     async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         await self._builder.check_body(row)
         return await self.send(row, task, is_checked=True)
+
+
+async def contains_mark(delivery: Delivery, mark: bytes) -> bool:
+    """Searches in chunks: a large file that is only passed on must not be loaded."""
+    is_found, tail = False, b""
+    async for chunk in delivery.chunks():
+        is_found = is_found or mark in tail + chunk
+        tail = chunk[-len(mark) :]
+    return is_found

@@ -3,6 +3,7 @@ no preview."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -10,6 +11,8 @@ from contextvars import ContextVar
 from esb.message.config_format import noting_differences_apart
 
 IS_PREVIEW: ContextVar[bool] = ContextVar("is_preview", default=False)
+
+IS_COMPARING: ContextVar[bool] = ContextVar("planned aside", default=False)
 
 
 @contextmanager
@@ -21,3 +24,8 @@ def previewing() -> Iterator[None]:
             yield
     finally:
         IS_PREVIEW.reset(token)
+
+
+def is_live_record(record: logging.LogRecord) -> bool:
+    """Whether a log record comes from live processing. A comparison logs nothing."""
+    return not IS_COMPARING.get()

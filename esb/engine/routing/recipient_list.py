@@ -30,8 +30,7 @@ from esb.engine.staged.topic_publisher import CompiledTopic, build_event
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, slip_key
 from esb.errors import Invalid, MessageError, NotReady, describe
 from esb.expressions.key_template import FilledKey
-from esb.features.shadow.shadow_comparison import with_pair
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, without_variables
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables
 from esb.message.element_text import element_text
 from esb.message.ids import derived_uid
 from esb.message.masking import Mask, searchable_text

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
@@ -116,7 +117,7 @@ def start_copy(transaction: Transaction, folder: Path) -> None:
     transaction.db.execute(query, (transaction.now,))
     transaction.db.execute("DELETE FROM pause WHERE scope = ?", (_COPY,))
     transaction.db.execute(_MARK, (_BUS, str(found), RESTORE_ACTOR))
-    numbers.cast_doubt(transaction, f"they are from a copy of {found.taken}, and later numbers are not in it")
+    cast_doubt(transaction, f"they are from a copy of {found.taken}, and later numbers are not in it")
     log_action(transaction, OperatorAction(what="restore", actor="bus", why=str(found)), "store")
 
 

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
-    from esb.features.caller_limits.caller_counts import CallerCounts
-    from esb.features.caller_limits.gates import guard
+    from esb.features.caller_limits.counts import CallerCounts
+    from esb.features.caller_limits.gate import guard
 
     counts = bus.parts.add(CallerCounts(bus.store, bus.clock))
     bus.slots.wrap_accept.append(partial(guard, bus, bus.services.zone))

@@ -3,23 +3,25 @@ is counted once, by the worker that has received it. Other sources have no gate.
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from datetime import UTC, date, datetime, time
+from datetime import UTC, date, datetime, time, tzinfo
 from email.utils import format_datetime
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import groupby
 from typing import Final
 
 from msgspec.structs import replace
 
 from esb.config.model import SourceSpec
+from esb.engine.bus import Bus
 from esb.engine.ingress.committer import refuse_rest
-from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
+from esb.engine.ingress.ingress_context import ClosableAccept, Entrance, IngressContext
 from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
-from esb.features.caller_limits.caller_counts import CountCall
-from esb.features.caller_limits.caller_limits import CallerLimits, caller_key
-from esb.features.caller_limits.caller_slots import Grant
+from esb.features.caller_limits.counts import CallerCounts, CountCall
+from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
+from esb.features.caller_limits.slots import CallerSlots, Grant
 from esb.plugin.interfaces import Accepted, Incoming, Version
 
 MAX_WAIT_S: Final = 2.0
@@ -30,6 +32,22 @@ MAX_RETRY_AFTER_S: Final = 30.0
 """The longest pause that a batch is asked for: its source must see to its connection."""
 
 Results = Sequence[Accepted | Exception]
+
+
+def guard(bus: Bus, zone: tzinfo, accept: ClosableAccept, entrance: Entrance) -> ClosableAccept:
+    """Puts a gate in front of a source that needs one. Raises OSError when the counts of its limits cannot be kept."""
+    if entrance.specs is None:
+        return accept
+    (route, spec), name, workers = entrance.specs, entrance.name, bus.cluster.workers
+    limits = None
+    if spec.limit is not None or spec.quota is not None:
+        path = workers.folder / "limits" / hashlib.sha256(name.encode()).hexdigest()[:32]
+        slots = CallerSlots(path, allowance_of(spec), workers.own_folder is not None)
+        limits = CallerLimits(name, spec, slots, bus.clock, zone)
+    has_logins = spec.auth is not None and spec.option("listener") is not None
+    if not (limits or has_logins or spec.version or route.checks_versions):
+        return accept
+    return Gate(route.name, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), entrance.context)
 
 
 @lru_cache(256)

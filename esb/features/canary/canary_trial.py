@@ -8,7 +8,6 @@ import hashlib
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
@@ -20,6 +19,7 @@ from esb.clock import Clock
 from esb.config.model import Canary, Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.previews import IS_COMPARING
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -43,13 +43,6 @@ MAX_BODY_BYTES: Final = 262_144
 """Larger bodies are not compared."""
 REST_FACTOR: Final = 4.0
 """The pause after a comparison, as a multiple of its duration: live messages come first."""
-
-_is_comparing: ContextVar[bool] = ContextVar("planned aside", default=False)
-
-
-def is_live_record(record: logging.LogRecord) -> bool:
-    """Whether a log record comes from live processing. A comparison logs nothing."""
-    return not _is_comparing.get()
 
 
 async def _share_with_nobody(seen: Evidence) -> None:
@@ -233,7 +226,7 @@ class CanaryTrial:
         await asyncio.sleep(min(sum(comparison.planning_s) * REST_FACTOR, 1.0))
 
     def _plan_both(self, row: OpenMessage, sent_by: str) -> ComparedMessage | None:
-        _is_comparing.set(True)
+        IS_COMPARING.set(True)
         return self.evidence.compare(row, sent_by)
 
     async def update(self) -> None:

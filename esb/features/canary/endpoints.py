@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Literal, TypedDict
 
 from msgspec import to_builtins
@@ -14,13 +15,22 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import parse_action
-from esb.admin.request_types import Action, PromoteRequest, SwitchRequest, Withholding
+from esb.admin.request_types import (
+    Action,
+    ChangeRequest,
+    SwitchRequest,
+    Withholding,
+)
 from esb.admin.serializers import WithNext, format_time
 from esb.engine.bus import Bus
 from esb.features.canary import canary_control
 from esb.features.canary import queries as canary
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.canary.queries import TargetMessages
+
+
+class PromoteRequest(ChangeRequest, total=False):
+    proven: bool
 
 
 class NoCanaryStatus(WithNext):

@@ -1,12 +1,14 @@
 """Endpoints that list and close the interchanges which are refused or not acknowledged, and their problems."""
 
-from __future__ import annotations
-
-from typing import Final, TypedDict
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from typing import Final, NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
-from esb.admin.request_types import CloseAcksRequest, Limited
+from esb.admin.request_types import (
+    ActionWithReason,
+    Limited,
+)
 from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -16,6 +18,11 @@ from esb.redaction import printable
 
 MAX_PROBLEMS: Final = 20
 """Interchanges that the status names. It counts the older ones."""
+
+
+class CloseAcksRequest(ActionWithReason):
+    ids: NotRequired[list[str]]
+    target: NotRequired[str]
 
 
 class AwaitedJson(TypedDict):

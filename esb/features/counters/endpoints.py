@@ -1,20 +1,29 @@
 """Endpoints that show and set the counters. Every worker and node gets the request, and the owner of the counters
 answers it."""
 
-from __future__ import annotations
-
-from typing import TypedDict
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from typing import Annotated, NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
-from esb.admin.request_types import ActionWithReason, NoParameters, SetCounterRequest
+from esb.admin.request_types import (
+    ActionWithReason,
+    NoParameters,
+)
 from esb.admin.serializers import ProblemJson, WithNext, format_time
+from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.locations import is_only_store
 from esb.errors import EsbError
 from esb.features.counters import numbers
 from esb.features.counters.numbers import MAX_NAME_CHARS, MAX_NUMBER
+
+
+class SetCounterRequest(ActionWithReason):
+    name: str
+    number: Annotated[int, {"minimum": 1, "maximum": 999_999_999}]
+    lower: NotRequired[bool]
 
 
 class CounterJson(TypedDict):
@@ -98,7 +107,7 @@ async def _require_owner(control: ControlBus) -> None:
     """Raises NotFound unless this store owns the counters, or may begin to."""
     if control.bus is None:
         may_begin = control.config.bus.broker == "embedded" and is_only_store(control.config.data_folder)
-        if not (may_begin or await control.query(numbers.is_owner)):
+        if not (may_begin or await control.query(is_owner)):
             raise NotFound("no store of this machine has the counters: start the bus")
         return
     try:

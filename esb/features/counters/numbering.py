@@ -13,6 +13,7 @@ from uuid import uuid4
 from msgspec.structs import replace
 
 from esb.config.model import TargetSpec
+from esb.engine.delivery.sender import contains_mark
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
@@ -107,7 +108,7 @@ class Numberer:
         ticket, numbering = make_ticket(identity, delivery.target), self._formats.get(delivery.media_type)
         try:
             prepared = Prepared(delivery)
-            if numbering is not None and await _contains(delivery, numbering.mark):
+            if numbering is not None and await contains_mark(delivery, numbering.mark):
                 prepared = await self._insert_numbers(delivery, numbering, ticket, identity)
             if self._within_s is not None:
                 prepared.sending = await self._announce(prepared.delivery, rows, ticket, self._within_s)
@@ -118,7 +119,7 @@ class Numberer:
     async def _describe_copy(self, delivery: Delivery) -> str:
         """The note for a copy that has the mark. The first such copy is logged."""
         numbering = self._formats.get(delivery.media_type)
-        if numbering is None or not await _contains(delivery, numbering.mark):
+        if numbering is None or not await contains_mark(delivery, numbering.mark):
             return ""
         mark = numbering.mark.decode()
         if not self._has_warned:
@@ -168,15 +169,6 @@ class Numberer:
             await self._ask(Failed(prepared.tickets, prepared.sending if is_unsent else None))
         except Unavailable as reason:
             log.info("the failure of %s was not reported to the counters: %s", prepared.delivery.id, reason)
-
-
-async def _contains(delivery: Delivery, mark: bytes) -> bool:
-    """Searches in chunks: a large file that is only passed on must not be loaded."""
-    is_found, tail = False, b""
-    async for chunk in delivery.chunks():
-        is_found = is_found or mark in tail + chunk
-        tail = chunk[-len(mark) :]
-    return is_found
 
 
 async def _run(call: Callable[[bytes], T], body: bytes) -> T:

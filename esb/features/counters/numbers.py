@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.counter_guards import DOUBT_KEY, OWNER_KEY, cast_doubt, read_owner
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.transaction import Transaction
@@ -23,8 +24,6 @@ WAITING_CODE: Final = "D800"
 TICKET_LIFETIME_S: Final = 90 * 86400.0
 FAILED_LIFETIME_S: Final = 400 * 86400.0
 """The lifetime after a failed attempt: a dead letter may be released much later."""
-
-_OWNER, _DOUBT = ("counters", "owner"), ("counters", "doubt")
 _NEXT = f"""INSERT INTO counter (name, last, at) VALUES (?, 1, ?)
 ON CONFLICT DO UPDATE SET last = last % {MAX_NUMBER} + 1, at = excluded.at RETURNING last"""
 _SAVE_TICKET = """INSERT INTO counted (ticket, numbers, expires) VALUES (?, ?, ?)
@@ -50,19 +49,9 @@ class Counter(Struct, frozen=True):
         return self.last % MAX_NUMBER + 1
 
 
-def read_owner(db: sqlite3.Connection) -> str:
-    """The id of the store that owns the counters, as far as this one knows; "" when none was used."""
-    return (cursor_table.read(db, *_OWNER) or b"").decode()
-
-
-def is_owner(db: sqlite3.Connection) -> bool:
-    """Whether this store owns the counters."""
-    return bool(read_owner(db) == db.execute("SELECT id FROM node").fetchone()[0])
-
-
 def save_owner(transaction: Transaction, node: str) -> None:
     """Records that another store owns the counters, and deletes those of this one."""
-    cursor_table.save(transaction.db, *_OWNER, node.encode())
+    cursor_table.save(transaction.db, *OWNER_KEY, node.encode())
     transaction.db.execute("DELETE FROM counter")
 
 
@@ -71,20 +60,14 @@ def take_over(transaction: Transaction, *, had_owner: bool = False) -> None:
     db = transaction.db
     node, known = db.execute("SELECT id FROM node").fetchone()[0], read_owner(db)
     if known != node:
-        cursor_table.save(db, *_OWNER, node.encode())
+        cursor_table.save(db, *OWNER_KEY, node.encode())
         if had_owner or known:
             cast_doubt(transaction, "another node had them, and its numbers are not known here")
 
 
-def cast_doubt(transaction: Transaction, reason: str) -> None:
-    """Stops all counters, also those that this store does not know, until an operator sets or confirms them."""
-    cursor_table.save(transaction.db, *_DOUBT, reason.encode())
-    transaction.db.execute("UPDATE counter SET confirmed = 0")
-
-
 def confirm_all(transaction: Transaction) -> None:
     """Lets all counters continue as they are."""
-    cursor_table.delete(transaction.db, *_DOUBT)
+    cursor_table.delete(transaction.db, *DOUBT_KEY)
 
 
 def retry_waiting(transaction: Transaction) -> set[str]:
@@ -95,7 +78,7 @@ def retry_waiting(transaction: Transaction) -> set[str]:
 
 def read_doubt(db: sqlite3.Connection) -> str:
     """The reason why the counters are uncertain; "" when they are not."""
-    return (cursor_table.read(db, *_DOUBT) or b"").decode()
+    return (cursor_table.read(db, *DOUBT_KEY) or b"").decode()
 
 
 def read_counters(db: sqlite3.Connection, name: str | None = None) -> list[Counter]:

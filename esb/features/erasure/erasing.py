@@ -25,7 +25,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.errors import StoreError, counted
-from esb.features.caller_limits.caller_counts import CallerCounts
+from esb.features.caller_limits.counts import CallerCounts
 from esb.features.erasure.erasures import Outcome
 from esb.features.erasure.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
 from esb.features.erasure.store import erasure, remains, traces

@@ -17,8 +17,7 @@ from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
 from esb.errors import StoreError
 from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
-from esb.features.caller_limits.caller_counts import CallerCounts
-from esb.features.caller_limits.caller_days import Calls, read_calls
+from esb.features.caller_limits.counts import CallerCounts, Calls, read_calls
 from esb.features.report.period_figures import (
     DELAY_BOUNDS_S,
     Cause,

@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 from itertools import groupby
+
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
@@ -16,13 +18,20 @@ from esb.admin.api.merge_rules import (
 )
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_action
-from esb.admin.request_types import ComparedRequest, TargetAction
+from esb.admin.request_types import (
+    TargetAction,
+    Withholding,
+)
 from esb.admin.serializers import Forgotten, format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.shadow import shadow_answers
 from esb.features.shadow.shadow_answers import EQUAL, NOT_COMPARED, Difference
 from esb.features.shadow.shadow_comparison import compared_targets
+
+
+class ComparedRequest(Withholding, total=False):
+    target: str
 
 
 class ComparisonCounts(TypedDict):

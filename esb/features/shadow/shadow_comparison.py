@@ -5,18 +5,16 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from esb.config.model import Config
 from esb.engine.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
-from esb.errors import MessageError
 from esb.features.shadow import shadow_answers
-from esb.message.content_type import ContentType
 from esb.message.delivery_marks import PAIR_KEY
 from esb.message.diff import TreeReader, changed_values, describe_changes
 from esb.message.masking import Mask
@@ -28,11 +26,6 @@ MAX_PAIRS: Final = 200
 """Pairs that are compared in one transaction."""
 MAX_PLACES: Final = 6
 """Places that the description of a difference names at most."""
-
-
-def with_pair(values: Mapping[str, str], pair: str, target: str) -> Mapping[str, str]:
-    """The values of a delivery, marked for comparison."""
-    return {**values, PAIR_KEY: f"{pair} {target}"}
 
 
 def answer_to_compare(
@@ -123,16 +116,3 @@ def _summarise_places(places: Iterable[str]) -> list[str]:
     """The places without list indexes, so that the number of lines makes no difference."""
     found = list(dict.fromkeys(re.sub(r"\[\d+\]", "[]", place) for place in places))
     return found if len(found) <= MAX_PLACES else [*found[:MAX_PLACES], "and more"]
-
-
-def answer_reader(codec: Callable[[str, Mapping[str, Any]], Any]) -> TreeReader:
-    """A function that parses answers in JSON and XML, and returns None for any other."""
-
-    def read(body: bytes, media: str) -> Any:
-        try:
-            declared = ContentType.parse(media)
-            return codec("xml" if declared.format == "xml" else "json", {}).decode(declared.to_utf_8(body)).tree
-        except MessageError:
-            return None
-
-    return read

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from esb.hooks import hook
 
 if TYPE_CHECKING:
-    from esb.engine.routing.spans import Tracer
     from esb.engine.slots import Setup, Slots
+    from esb.features.tracing.spans import Tracer
 
 
 @hook

@@ -9,11 +9,11 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
-from esb.engine.routing.spans import TRACE_HEADERS, Span, Tracer, ending, error_type
 from esb.engine.staged.resume import OWNED_FOLD
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, OpenMessage
 from esb.engine.store.stages import Stage
+from esb.features.tracing.spans import TRACE_HEADERS, Span, Tracer, ending, error_type
 from esb.plugin.interfaces import Accepted, Incoming
 
 T = TypeVar("T")

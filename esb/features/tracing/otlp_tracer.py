@@ -26,8 +26,8 @@ from requests.utils import select_proxy
 from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
-from esb.engine.routing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
 from esb.errors import Unavailable
+from esb.features.tracing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
 from esb.network.egress import check_url_egress
 from esb.network.tls import VERIFY_FLAGS
 from esb.redaction import Secrets

@@ -9,10 +9,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
-from esb.features.counters import numbers
 
 _STORE_FILES = (f"{DATABASE_NAME}-shm", f"{DATABASE_NAME}-wal", "bodies", "inflight", "home", "reserve", DATABASE_NAME)
 _COUNT_SQL = """SELECT
@@ -51,7 +51,7 @@ def count_contents(folder: Path, now: float) -> StoreContents:
     try:
         with closing(connect_read_only(folder / DATABASE_NAME)) as db:
             counts = db.execute(_COUNT_SQL, {"now": now}).fetchone()
-            return replace(StoreContents(*counts), has_counters=numbers.is_owner(db))
+            return replace(StoreContents(*counts), has_counters=is_owner(db))
     except sqlite3.Error as error:
         raise as_store_error(error, folder / DATABASE_NAME) from error
 
@@ -65,18 +65,6 @@ def read_checkpoints(data: Path) -> dict[str, bytes]:
             return cursor_table.read_unnamed(db)
     except sqlite3.Error as error:
         raise as_store_error(error, data / DATABASE_NAME) from error
-
-
-def find_counter_store(data: Path) -> int:
-    """The number of the store that owns the counters; 1 when none has used any. Raises StoreError."""
-    for number, folder in find_stores(data).items():
-        try:
-            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
-                if numbers.is_owner(db):
-                    return number
-        except sqlite3.Error as error:
-            raise as_store_error(error, folder / DATABASE_NAME) from error
-    return 1
 
 
 def find_orphan_stores(data: Path, count: int) -> dict[int, Path]:

@@ -14,7 +14,7 @@ from msgspec import Raw
 from esb.engine.store.records import SenderStatus
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
-from esb.features.counters.counter_owner import CounterCall, LocalOwner
+from esb.features.counters.owner import CounterCall, LocalOwner
 from esb.features.workers.message_forwarding import (
     AcceptRequest,
     KeyRequest,

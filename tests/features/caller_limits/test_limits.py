@@ -30,9 +30,8 @@ from esb import (
 )
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.features.caller_limits import caller_limits
-from esb.features.caller_limits.caller_limits import caller_key
-from esb.features.caller_limits.caller_slots import PROBED_SLOTS, Allowance, CallerSlots
+from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
+from esb.features.caller_limits.slots import PROBED_SLOTS, Allowance, CallerSlots
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -318,11 +317,11 @@ def test_workers_share_the_counts_and_a_clock_that_goes_back_blocks_nobody(tmp_p
 
 
 async def test_a_table_that_stays_locked_lets_nothing_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(caller_limits, "LOCK_TRIES", 3)
+    monkeypatch.setattr("esb.features.caller_limits.limits.LOCK_TRIES", 3)
     config = load(write_config(tmp_path, CONFIG.format(source='http = "POST /", limit = "5/s"'), {}), load_plugins())
     spec, zone = config.routes["r"].sources[0], UTC
-    table = CallerSlots(tmp_path / "table", caller_limits.allowance_of(spec), has_workers=True)
-    limits = caller_limits.CallerLimits("route.r", spec, table, VirtualClock(), zone)
+    table = CallerSlots(tmp_path / "table", allowance_of(spec), has_workers=True)
+    limits = CallerLimits("route.r", spec, table, VirtualClock(), zone)
     with (tmp_path / "table").open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         with pytest.raises(Busy, match="cannot be checked"):

@@ -22,12 +22,12 @@ from esb.admin.store import message_queries
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.routing.previews import is_live_record
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.features.canary import canary_control as canary
-from esb.features.canary.canary_trial import is_live_record
 from esb.features.canary.endpoints import canary_status
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config

@@ -18,9 +18,9 @@ from support.waiting import until
 from esb.engine.delivery.sender import NotAttempted
 from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.counters import numbers
-from esb.features.counters.counter_owner import CounterClient, WorkerOwner
+from esb.features.counters.owner import CounterClient, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve
-from esb.features.workers.retired_stores import count_contents, find_counter_store
+from esb.features.workers.retired_stores import count_contents
 from esb.features.workers.rpc_server import RequestHandler
 from esb.features.workers.supervisor import find_retired_workers
 from esb.features.workers.worker_group import WorkerGroup

@@ -22,7 +22,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.sqlite import purge
-from esb.features.caller_limits.caller_counts import CallerCounts
+from esb.features.caller_limits.counts import CallerCounts
 from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"

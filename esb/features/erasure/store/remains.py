@@ -8,7 +8,7 @@ from typing import Final
 from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.sqlite import cursor_table
-from esb.features.caller_limits.caller_days import RETAINED_DAYS
+from esb.features.caller_limits.counts import RETAINED_DAYS
 from esb.features.erasure.store.subject import MIN_DISTINCT_CHARS, Subject
 
 _CALLERS: Final = "SELECT caller FROM caller_day"

@@ -12,6 +12,7 @@ from support.nodes import Node, controlled
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.engine.store.counter_guards import read_owner
 from esb.features.counters import numbers
 from esb.testing.harness import Double, with_doubles
 
@@ -19,8 +20,8 @@ from esb.testing.harness import Double, with_doubles
 async def test_two_nodes_count_together_and_a_new_owner_waits_for_an_operator(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb.features.counters.counter_node.CLAIM_DELAY_S", 0.0)
-    monkeypatch.setattr("esb.features.counters.counter_node.REPLY_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("esb.features.counters.node_owner.CLAIM_DELAY_S", 0.0)
+    monkeypatch.setattr("esb.features.counters.node_owner.REPLY_TIMEOUT_S", 1.0)
 
     def with_real_acks(config, doubles):
         doubled = with_doubles(config, doubles)
@@ -49,7 +50,7 @@ async def test_two_nodes_count_together_and_a_new_owner_waits_for_an_operator(
                 await one.send(shipment(), "out")
                 await until(lambda count=count: len(shop.bodies) == count)
             assert isa13(shop.bodies) == list(range(1, 10))
-            assert await b.bus.store.query(numbers.read_owner) == a.bus.store.node, "b has asked a"
+            assert await b.bus.store.query(read_owner) == a.bus.store.node, "b has asked a"
             for number in range(1, 9):
                 await b.send(functional_ack(number), "in")
             await until(lambda: awaits(b, 1))

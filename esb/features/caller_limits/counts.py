@@ -1,15 +1,23 @@
-"""The table `caller_day`: the calls of each caller by day (UTC), source, and version of the contract."""
+"""Counts the calls of each caller by day (UTC), source, and version of the contract: in memory, until the maintenance
+saves them in the table `caller_day`."""
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
 
+from esb.clock import Clock
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.store import Store
+from esb.features.caller_limits import counts as caller_days
+
+CountCall = Callable[[str, str, bool], None]
+"""Counts a call by its caller and its version, as accepted or as refused."""
 
 RETAINED_DAYS: Final = 100
 MAX_ROWS_A_DAY: Final = 1000
@@ -25,6 +33,48 @@ _ADD = f"""INSERT INTO caller_day VALUES (:day, :source, iif(
 refused = refused + excluded.refused, last = max(last, excluded.last)"""
 _READ = f"""SELECT source, version, {opened("caller")}, sum(accepted), sum(refused), max(last) FROM caller_day
 WHERE day >= :since / 86400 AND last >= :since GROUP BY 1, 2, 3"""
+
+
+class CallerCounts:
+    """A killed process loses the counts since the last `save`, but no message."""
+
+    def __init__(self, store: Store, clock: Clock) -> None:
+        self._store = store
+        self._now = clock.now
+        self._pending: dict[str, dict[tuple[str, str], Calls]] = {}
+        self._pruned_day = 0
+
+    def count(self, source: str, caller: str, version: str, is_accepted: bool) -> None:
+        calls = self._find(source, caller, version)
+        calls.last = self._now()
+        if is_accepted:
+            calls.accepted += 1
+        else:
+            calls.refused += 1
+
+    def _find(self, source: str, caller: str, version: str) -> Calls:
+        known = self._pending.get(source) or self._pending.setdefault(source, {})
+        if (calls := known.get((caller, version))) is not None:
+            return calls
+        name = caller[:MAX_CALLER_CHARS].encode(errors="replace").decode()
+        is_full = len(known) >= MAX_ROWS_A_DAY and (name, version) not in known
+        return known.setdefault((OTHER_CALLERS if is_full else name, version), Calls())
+
+    async def save(self) -> None:
+        """Writes the counts, and deletes old ones. Raises StoreError and keeps the counts for the next call."""
+        pending, self._pending = self._pending, {}
+        try:
+            if pending:
+                await self._store.write(partial(caller_days.add_calls, calls=pending))
+        except BaseException:
+            for source, known in pending.items():
+                for (caller, version), calls in known.items():
+                    self._find(source, caller, version).add(calls)
+            raise
+        if (day := int(self._now() // 86_400)) != self._pruned_day:
+            if await self._store.query(caller_days.has_old_days, day):
+                await self._store.write(partial(caller_days.delete_old_days, today=day))
+            self._pruned_day = day
 
 
 class Calls(Struct):

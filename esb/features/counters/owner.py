@@ -6,19 +6,23 @@ The owner does not change while its store exists. While it is away, deliveries t
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final, Protocol
 
 from msgspec import Struct
 
 from esb.engine.delivery.sender import NotAttempted
+from esb.engine.store.counter_guards import is_owner
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.engine.store.store import Store
 from esb.errors import EsbError
 from esb.features.counters.numbers import WAITING_CODE
 from esb.features.counters.requests import CounterReply, CounterRequest, Failed, serve
-from esb.features.workers.retired_stores import find_counter_store
 from esb.features.workers.worker_group import WorkerGroup
 
 REQUEST_TIMEOUT_S: Final = 10.0
@@ -118,3 +122,15 @@ class CounterClient:
         if reply.refusal:
             raise NotAttempted(f"{WAITING_CODE} {reply.refusal}", code=WAITING_CODE)
         return reply
+
+
+def find_counter_store(data: Path) -> int:
+    """The number of the store that owns the counters; 1 when none has used any. Raises StoreError."""
+    for number, folder in find_stores(data).items():
+        try:
+            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
+                if is_owner(db):
+                    return number
+        except sqlite3.Error as error:
+            raise as_store_error(error, folder / DATABASE_NAME) from error
+    return 1

@@ -15,7 +15,7 @@ from typing import Final
 from esb.clock import Clock, SystemClock
 from esb.config.model import SourceSpec
 from esb.errors import Busy, OverLimit
-from esb.features.caller_limits.caller_slots import Allowance, CallerSlots, Grant
+from esb.features.caller_limits.slots import Allowance, CallerSlots, Grant
 from esb.plugin.interfaces import Incoming
 
 log = logging.getLogger("esb.sources")

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.peers import Disconnected
+from esb.engine.store.counter_guards import read_owner
 from esb.engine.store.store import Store
 from esb.errors import Busy, DecodeError, EsbError, describe
 from esb.features.cluster.nodes.membership import Membership
@@ -114,7 +115,7 @@ class NodeOwner:
 
     async def _known_owner(self) -> str:
         if self._saved_owner is None:
-            self._saved_owner = await self._store.query(numbers.read_owner)
+            self._saved_owner = await self._store.query(read_owner)
         return self._saved_owner
 
     async def _save_owner(self, owner: str) -> None:
