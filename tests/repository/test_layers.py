@@ -7,38 +7,41 @@ import ast
 import re
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 from support.paths import ROOT
 
+from esb.hooks import list_features
+
 LAYERS = (
-    "errors clock redaction keys",
+    "errors clock redaction keys hooks",
     "message expressions",
     "plugin",
     "network",
     "config",
-    "store",
-    "metrics auth oauth2",
-    "routing",
-    "ingress delivery",
-    "cluster",
-    "runtime",
+    "auth",
+    "engine",
     "testing",
     "admin",
     "cli",
+    "features",
 )
 """The packages and files directly in `esb/`, from the lowest layer to the highest."""
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
+ENGINE_LAYERS = ("store", "routing", "ingress delivery")
+"""The packages of the engine, likewise. `staged/` has a part in each, and the files beside them put them together."""
+MAX_ENGINE_LINES = 20_500
 
 PAGE = (ROOT / "docs" / "concepts" / "architecture.md").read_text()
 PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
 
 LIBRARY_OWNERS = {
-    "aiosqlite": {"store"},
-    "aio_pika": {"cluster"},  # esb_plugins.adapters.amqp has its own client
-    "uvloop": {"cli"},
-    "pluggy": {"plugin"},
+    "aiosqlite": ("esb.engine.store.",),
+    "aio_pika": ("esb.features.cluster.",),  # esb_plugins.adapters.amqp has its own client
+    "uvloop": ("esb.cli.",),
+    "pluggy": ("esb.plugin.", "esb.hooks"),
 }
 
 IMPORTED_LATE = (
@@ -71,6 +74,9 @@ TREES = {
     for path in sorted((ROOT / top).rglob("*.py"))
 }
 CORE = {name: tree for name, tree in TREES.items() if name.startswith("esb.")}
+FEATURES = sorted(path.parent.name for path in (ROOT / "esb" / "features").glob("*/__init__.py"))
+JOINING = {"esb.hooks", "esb.admin", *(f"esb.features.{name}" for name in FEATURES)}
+"""The hooks and their implementations. Every command may load them, so they import only types before they are called."""
 
 
 @cache
@@ -86,7 +92,7 @@ def imports(tree: ast.AST) -> list[tuple[str, int]]:
 
 
 def imported_modules(tree: ast.AST, known: set[str]) -> set[str]:
-    """The modules that an import needs: `from esb.store import Store` needs `esb.store`."""
+    """The modules that an import needs: `from esb.clock import Clock` needs `esb.clock`."""
     return {name if name in known else name.rpartition(".")[0] for name, _ in imports(tree)} & known
 
 
@@ -103,6 +109,14 @@ def upward(module: str, tree: ast.AST) -> list[str]:
     return faults
 
 
+def may_import_late(module: str) -> bool:
+    return module in JOINING or module.startswith("esb.cli") or module.endswith(("command", "commands"))
+
+
+def feature_of(name: str) -> str:
+    return name.split(".")[2] if name.startswith("esb.features.") else ""
+
+
 def inside_functions(module: str, tree: ast.AST) -> list[str]:
     """Every import of esb inside a function. The command line may import late, so that it starts quickly."""
     functions = [node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
@@ -110,7 +124,7 @@ def inside_functions(module: str, tree: ast.AST) -> list[str]:
         f"{module}:{line} imports {name} inside {function.name}"
         for function in functions
         for name, line in imports(function)
-        if name.split(".")[0] == "esb" and not module.startswith("esb.cli") and not name.startswith(IMPORTED_LATE)
+        if name.split(".")[0] == "esb" and not may_import_late(module) and not name.startswith(IMPORTED_LATE)
     ]
 
 
@@ -134,23 +148,60 @@ def test_no_module_imports_esb_inside_a_function():
 
 
 def test_no_module_imports_a_higher_layer():
-    assert [fault for name, tree in CORE.items() for fault in upward(name, tree)] == []
+    assert [fault for name, tree in CORE.items() if name != "esb.hooks" for fault in upward(name, tree)] == []
 
 
 def test_no_modules_import_each_other_in_a_circle():
-    assert circle(CORE) == []
+    assert circle({name: tree for name, tree in CORE.items() if name not in JOINING}) == []
     assert circle({name: tree for name, tree in TREES.items() if name not in CORE}) == []
+
+
+def test_the_packages_of_the_engine_import_only_lower_ones():
+    layer = {f"esb.engine.{name}": at for at, names in enumerate(ENGINE_LAYERS) for name in names.split()}
+    faults = [
+        f"{name}:{line} imports {imported}"
+        for name, tree in CORE.items()
+        for imported, line in imports(tree)
+        if layer.get(".".join(imported.split(".")[:3]), 0) > layer.get(".".join(name.split(".")[:3]), len(layer))
+    ]
+    assert faults == []
+
+
+def test_the_engine_stays_small():
+    files = [path for path in (ROOT / "esb" / "engine").rglob("*.py") if "staged" not in path.relative_to(ROOT).parts]
+    assert sum(path.read_text().count("\n") for path in files) <= MAX_ENGINE_LINES
+
+
+def test_every_folder_of_features_is_loaded_and_has_its_tests():
+    assert sorted(list_features()) == FEATURES
+    assert sorted({path.parent.name for path in (ROOT / "tests" / "features").glob("*/test_*.py")}) == FEATURES
+
+
+def test_a_feature_imports_exactly_the_features_that_it_needs_and_never_in_a_circle():
+    used = {name: set() for name in FEATURES}
+    for name, tree in CORE.items():
+        if own := feature_of(name):
+            used[own] |= {feature_of(imported) for imported, _ in imports(tree)} - {"", own}
+    assert used == {name: set(getattr(import_module(f"esb.features.{name}"), "NEEDS", ())) for name in FEATURES}
+    TopologicalSorter(used).prepare()
+
+
+@pytest.mark.parametrize("name", sorted(JOINING))
+def test_a_file_with_hooks_imports_nothing_of_esb_before_a_hook_is_called(name):
+    at_once = [node for node in CORE[name].body if isinstance(node, (ast.Import, ast.ImportFrom))]
+    ours = [imported for node in at_once for imported, _ in imports(node) if imported.startswith("esb")]
+    assert [imported for imported in ours if not imported.startswith("esb.hooks.")] == []
+
+
+def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
+    callers = {name for name, tree in CORE.items() if "esb.hooks.call_hook" in dict(imports(tree))}
+    assert {name for name in callers if name.startswith("esb.engine")} == {"esb.engine.bus", "esb.engine.reload"}
 
 
 @pytest.mark.parametrize("library", sorted(LIBRARY_OWNERS))
 def test_one_package_uses_a_heavy_library(library):
-    users = {
-        name.split(".")[1]
-        for name, tree in CORE.items()
-        for imported, _ in imports(tree)
-        if imported.split(".")[0] == library
-    }
-    assert users <= LIBRARY_OWNERS[library]
+    users = {name for name, tree in CORE.items() for imported, _ in imports(tree) if imported.split(".")[0] == library}
+    assert [name for name in users if not name.startswith(LIBRARY_OWNERS[library])] == []
 
 
 def test_plugins_import_only_the_public_interface():
@@ -207,7 +258,7 @@ def test_no_adapter_names_its_component_in_a_log_line_by_hand():
 
 
 def test_the_rules_find_what_they_forbid():
-    tree = ast.parse("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.store import Store\n")
+    tree = ast.parse("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.engine import tasks\n")
     assert len(upward("esb.config.retry", tree)) == 3
     assert len(inside_functions("esb.config.retry", tree)) == 1
     assert circle({"a": ast.parse("import b"), "b": ast.parse("from a import c")}) == ["a", "b", "a"]
