@@ -34,6 +34,8 @@ class Folded(Struct, frozen=True, kw_only=True):
     it is released, "passes" lets it continue, "dropped" and "parked" end it."""
     reason: str = ""
     """The reason for dropping or parking the message."""
+    is_duplicate: bool = False
+    """Whether the message is dropped or parked because it came before. A dropped duplicate cannot be sent again."""
     item: Any = None
     """The message's contribution to the group; `Fold.body` gets it."""
     place: int = 0

@@ -67,9 +67,7 @@ class Resequence(Fold):
         if number < expected:
             return self._handle_passed(state, number, now)
         if any(first <= number <= last for first, last, _ in state["wait"]):
-            return self._handle(
-                state, now, self._options.duplicates, f"duplicate: number {number} waits already", number
-            )
+            return self._handle(state, now, f"duplicate: number {number} waits already", number, is_duplicate=True)
         if number == expected:
             state["next"] = number + 1
             return Folded(state=state, due=self._next_deadline(state, now), fate="passes")
@@ -89,16 +87,18 @@ class Resequence(Fold):
         """Handles a number below the next one: a duplicate, or a late message from a skipped gap."""
         gap = next((gap for gap in state["gaps"] if gap[0] <= number <= gap[1]), None)
         if gap is None:
-            return self._handle(state, now, self._options.duplicates, f"duplicate: number {number} has gone on", number)
+            return self._handle(state, now, f"duplicate: number {number} has gone on", number, is_duplicate=True)
         rest = [[gap[0], number - 1], [number + 1, gap[1]]]
         state["gaps"] = [item for item in (*state["gaps"], *rest) if item != gap and item[0] <= item[1]]
-        return self._handle(state, now, self._options.late, f"late: number {number} was waited for no longer", number)
+        return self._handle(state, now, f"late: number {number} was waited for no longer", number, is_duplicate=False)
 
-    def _handle(self, state: Any, now: float, handling: Handling, reason: str, number: int) -> Folded:
+    def _handle(self, state: Any, now: float, reason: str, number: int, *, is_duplicate: bool) -> Folded:
+        handling = self._options.duplicates if is_duplicate else self._options.late
         fate: Literal["passes", "parked", "dropped"] = (
             "passes" if handling == "pass" else "parked" if handling == "park" else "dropped"
         )
-        return Folded(state=state, due=self._next_deadline(state, now), fate=fate, reason=reason, place=number)
+        due = self._next_deadline(state, now)
+        return Folded(state=state, due=due, fate=fate, reason=reason, is_duplicate=is_duplicate, place=number)
 
     def _next_deadline(self, state: Any, now: float) -> float:
         """Returns when the first waiting range is released, or when an idle stream is forgotten."""

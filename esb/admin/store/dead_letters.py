@@ -35,7 +35,7 @@ DELIVERIES_PER_S = 100.0
 _FOUND = """SELECT d.message, d.state, d.target, d.order_key, d.line, d.size, d.expires, m.accepted_at, d.nr, d.body,
 d.edited, d.params, m.uid, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _AGAIN = f"""UPDATE delivery SET state = 'due', due = ?, seq = ?, line = ?, attempts = 0, crashes = 0, error = '',
-note = '{RELEASED_NOTE}', fingerprint = NULL, ended_at = NULL, since = ?, expires = ? WHERE id = ?"""
+cause = '', note = '{RELEASED_NOTE}', fingerprint = NULL, ended_at = NULL, since = ?, expires = ? WHERE id = ?"""
 _NAMED = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited)
 UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, edited) LIMIT 1"""
 _ROUND = """INSERT INTO delivery (id, message, target, nr, round, state, due, order_key, seq, line, body, edited, size,
@@ -221,7 +221,7 @@ def discard_deliveries(transaction: Transaction, rows: Iterable[int], act: Opera
             continue
         message, state, target, key, line, size, _, accepted_at = found[:8]
         transaction.db.execute(
-            "UPDATE delivery SET state = 'dropped', due = NULL, error = ?, fingerprint = NULL, ended_at = ?"
+            "UPDATE delivery SET state = 'dropped', due = NULL, error = ?, cause = '', fingerprint = NULL, ended_at = ?"
             " WHERE id = ?",
             (f"discarded: {act.why}", transaction.now, number),
         )
@@ -246,7 +246,8 @@ def discard_messages(transaction: Transaction, rows: Iterable[int], act: Operato
             continue
         route, accepted_at, state, uid = found
         transaction.db.execute(
-            "UPDATE message SET state = 'dropped', reason = ?, fingerprint = NULL, closed_at = ? WHERE id = ?",
+            "UPDATE message SET state = 'dropped', reason = ?, cause = 'discarded', fingerprint = NULL, closed_at = ?"
+            " WHERE id = ?",
             (f"discarded: {act.why}", transaction.now, number),
         )
         transaction.entries.add_message(route, accepted_at, state, -1)

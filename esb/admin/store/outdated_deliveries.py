@@ -46,7 +46,7 @@ _SIBLINGS = f"""SELECT DISTINCT target, nr FROM delivery WHERE message = ? AND n
 AND state <> 'superseded'"""
 _LATEST = """SELECT target, order_key, max(message) FROM delivery WHERE message > ? AND state <> 'superseded'
 AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
-_PARK = f"""UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ?
+_PARK = f"""UPDATE delivery SET state = 'parked', due = NULL, error = ?, cause = '', fingerprint = ?
 WHERE id = ? AND state = 'due' AND {UNSENT} RETURNING id, target, order_key"""
 _UNFINISHED = """SELECT uid, count(*) OVER () FROM (
 SELECT uid, route, table_hash FROM message INDEXED BY message_staged WHERE stage <> '' AND state = 'open'

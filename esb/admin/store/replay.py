@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.dead_letters import release_deliveries, resend
 from esb.admin.store.message_queries import find_delivery
-from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import DeliveryRow, delivery_id, list_deliveries, list_routes
 from esb.engine.store.outbox import lifecycle, ordering
@@ -29,12 +28,12 @@ from esb.engine.store.sqlite.body_file import BodyFile
 _ROW = "SELECT message, target, nr, state, size FROM delivery WHERE id = ?"
 _NAME = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
 _ROUNDS = "SELECT id, state FROM delivery WHERE message = ? AND target = ? AND nr = ? ORDER BY round"
-_ENDED = """UPDATE delivery SET state = 'superseded', due = NULL, error = ?, fingerprint = NULL, ended_at = ?
-WHERE id = ?"""
-_KNOWN = f"""SELECT target, nr, CASE WHEN state = 'superseded' AND {opened("error")} LIKE 'replayed to %' THEN id END
+_ENDED = """UPDATE delivery SET state = 'superseded', due = NULL, error = ?, cause = 'replayed', fingerprint = NULL,
+ended_at = ? WHERE id = ?"""
+_KNOWN = """SELECT target, nr, CASE WHEN state = 'superseded' AND cause = 'replayed' THEN id END
 FROM delivery WHERE message = ? AND round = 0"""
 _REVIVE = """UPDATE delivery SET state = 'due', due = ?, since = ?, expires = ?, order_key = ?, seq = ?, line = ?,
-attempts = 0, error = '', batch = '', ended_at = NULL WHERE id = ?"""
+attempts = 0, error = '', cause = '', batch = '', ended_at = NULL WHERE id = ?"""
 _OTHER = "UPDATE delivery SET edited = ?, size = ?, params = ? WHERE id = ?"
 _DELIVERED = """SELECT d.id FROM message m JOIN delivery d ON d.message = m.id
 WHERE d.state = 'delivered' AND d.nr < 1000

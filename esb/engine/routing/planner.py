@@ -51,6 +51,7 @@ from esb.engine.store.records import (
     NewMessage,
 )
 from esb.errors import Invalid, MessageError, describe
+from esb.message.causes import Cause
 from esb.message.delivery_marks import REQUEST_ID_KEY, without_variables
 from esb.message.ids import derived_uid
 from esb.message.masking import Mask
@@ -61,7 +62,9 @@ from esb.plugin.sources import Version
 MAX_HOPS = 16
 """A message that was handed from route to route more often is in a loop."""
 
-_STAGED: tuple[MessageState, str] = ("open", "")
+Fate = tuple[MessageState, str, Cause]
+"""The state of a planned message, with its reason and its cause."""
+_STAGED: Fate = ("open", "", "")
 """The state and reason of a message that waits in front of a staged step."""
 
 T = TypeVar("T")
@@ -77,7 +80,7 @@ class Plan(Struct, frozen=True):
     """The key in the other format of the configuration, if it differs there."""
 
 
-def _worst_state(states: Sequence[tuple[MessageState, str] | None]) -> tuple[MessageState, str] | None:
+def _worst_state(states: Sequence[Fate | None]) -> Fate | None:
     """The state that needs attention, else the first one; None when only the deliveries decide."""
     known = [fate for fate in states if fate is not None]
     return next((fate for fate in known if fate[0] in HELD_STATES), known[0] if known else None)
@@ -192,7 +195,7 @@ class Planner:
                 yield
                 messages = self._steps.run(steps, messages, context)
             yield
-            state, reason = _STAGED if stage else self._route_messages(messages, message, context)
+            state, reason, cause = _STAGED if stage else self._route_messages(messages, message, context)
         except Invalid as refusal:
             if may_refuse:
                 self._mask_refusal(message, refusal, context)
@@ -202,7 +205,7 @@ class Planner:
         except PLUGIN_ERRORS as error:
             failed = self._record_failure(message, body, made, error, context)
             return Plan(replace(failed, keys=context.keys), key, context.version, context.other_key)
-        new = self._record(message, body, made, state, reason, context)
+        new = self._record(message, body, made, state, reason, context, cause)
         return Plan(
             replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version, context.other_key
         )
@@ -261,10 +264,10 @@ class Planner:
             if stop is not None:
                 self._stop_before(stop, rest, context)
                 return replace(self._record(message, body, made, "open", "", context), stage=self.route.stage_of(stop))
-            state, reason = self._route_messages(rest, message, context)
+            state, reason, cause = self._route_messages(rest, message, context)
         except PLUGIN_ERRORS as error:
             return self._record_failure(message, body, made, error, context)
-        return self._record(message, body, made, state, reason, context)
+        return self._record(message, body, made, state, reason, context, cause)
 
     def plan_bad_part(
         self, message: Message, body: NewBody, uid: str, decisions: DecisionLog, last: bool, error: Exception
@@ -416,9 +419,7 @@ class Planner:
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 
-    def _route_messages(
-        self, messages: Sequence[Message], whole: Message, context: PlanContext
-    ) -> tuple[MessageState, str]:
+    def _route_messages(self, messages: Sequence[Message], whole: Message, context: PlanContext) -> Fate:
         """Routes the messages that the steps made of a `whole` message. Returns "open" or "done", or the state and
         reason of a message that has no deliveries or lacks some."""
         if len(messages) == 1:
@@ -428,12 +429,12 @@ class Planner:
         if context.failed_recipients:
             state = _worst_state([state, self._partial_failure(whole, context)])
         if state is None:
-            return ("open", "") if context.deliveries else ("done", "")
+            return ("open", "", "") if context.deliveries else ("done", "", "")
         if state[0] not in HELD_STATES and (context.deliveries or context.handed_over):
-            return "open" if context.deliveries else "done", state[1]
+            return "open" if context.deliveries else "done", state[1], ""
         return state
 
-    def _partial_failure(self, message: Message, context: PlanContext) -> tuple[MessageState, str]:
+    def _partial_failure(self, message: Message, context: PlanContext) -> Fate:
         """The state of a message that some recipients cannot get: it needs attention, and can be released to them.
         Raises PlanEnded when no recipient gets it."""
         failures = {
@@ -445,9 +446,10 @@ class Planner:
             raise first.ending
         reason = "; ".join(f"to {name}: {found.ending.reason}" for name, found in failures.items())
         errors = [error for found in failures.values() for error in found.ending.errors]
-        return first.ending.state, self._masked_reason(message, PlanEnded(first.ending.state, reason, errors), context)
+        ending = PlanEnded(first.ending.state, reason, errors)
+        return ending.state, self._masked_reason(message, ending, context), ""
 
-    def _route_message(self, message: Message, context: PlanContext) -> tuple[MessageState, str] | None:
+    def _route_message(self, message: Message, context: PlanContext) -> Fate | None:
         """Adds the recipients of the route and of the true cases. Returns the state that a case without `to`, or the
         route's `unmatched`, sets."""
         route = self.route
@@ -459,7 +461,7 @@ class Planner:
         if len(matched) == 1:
             return self._run_case(route.cases[matched[0]], message, context)
         if not matched:
-            return self._case_outcome(self.spec.unmatched, NO_CASE)
+            return self._case_outcome(self.spec.unmatched, NO_CASE, "no-case")
         return _worst_state([self._run_case(route.cases[index], message, context) for index in matched])
 
     def _match_cases(self, message: Message, context: PlanContext) -> Sequence[int]:
@@ -486,17 +488,18 @@ class Planner:
         decisions.cases, decisions.missing, decisions.leaves = routed.names, routed.missing, routed.leaves
         return routed.cases
 
-    def _run_case(self, case: CompiledCase, message: Message, context: PlanContext) -> tuple[MessageState, str] | None:
+    def _run_case(self, case: CompiledCase, message: Message, context: PlanContext) -> Fate | None:
         if case.spec.outcome is not None:
             return self._case_outcome(case.spec.outcome, f"case {case.spec.name}")
         for after in self._steps.run(case.steps, [message], context) if case.steps else (message,):
             self._recipients.add(case.to, after, context, self._hand_over)
         return None
 
-    def _case_outcome(self, outcome: OutcomeSpec, why: str) -> tuple[MessageState, str]:
+    def _case_outcome(self, outcome: OutcomeSpec, why: str, cause: Cause = "") -> Fate:
+        """`why` and `cause` apply unless the configuration gives a reason."""
         if outcome.kind == "reply":
             raise Invalid(outcome.reason or why, code="M240", status=outcome.status)
-        return OUTCOME_STATES.get(outcome.kind, "unmatched"), outcome.reason or why
+        return OUTCOME_STATES.get(outcome.kind, "unmatched"), outcome.reason or why, "" if outcome.reason else cause
 
     def _hand_over(self, route: str, message: Message, context: PlanContext) -> None:
         """Passes the message to another route, in the same commit."""
@@ -567,6 +570,7 @@ class Planner:
         state: MessageState,
         reason: str,
         context: PlanContext,
+        cause: Cause = "",
     ) -> NewMessage:
         made_messages = context.handed_over
         if context.copies:
@@ -583,6 +587,7 @@ class Planner:
             caller=message.caller,
             state=state,
             reason=reason,
+            cause=cause,
             trace=self._encoder.encode(context, state),
             config_hash=self.route.config_hash,
             deliveries=context.deliveries,

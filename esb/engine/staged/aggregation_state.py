@@ -32,6 +32,7 @@ from esb.engine.store.outbox.rows import pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage, OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
+from esb.message.causes import Cause
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, Fold, Folded
@@ -234,13 +235,14 @@ class AggregationBatch:
         row = arrival.row
         match folded.fate:
             case "taken":
-                return Progress(message=row, state="gathered", reason=f"gathered into {uid}")
+                return Progress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
             case "waits":
                 return Progress(message=row, stays_open=True, reason=folded.reason)
             case "passes":
                 return continue_after(arrival.planner, row, arrival.message, arrival.stop, self._listener)
             case _:
-                return Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
+                cause: Cause = "duplicate" if folded.is_duplicate else ""
+                return Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason, cause=cause)
 
     def _apply(
         self,

@@ -44,6 +44,7 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import MessageState, NewDelivery, OpenMessage, Progress
 from esb.engine.store.stages import stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady
+from esb.message.causes import Cause
 
 log = logging.getLogger("esb.routing")
 T = TypeVar("T")
@@ -146,8 +147,8 @@ class Aggregator:
         )
         await self._quarantine(row, failure_reason(error))
 
-    async def _quarantine(self, row: OpenMessage, reason: str) -> None:
-        await self._commit(self._batch_of([Progress(message=row, state="quarantined", reason=reason)]))
+    async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> None:
+        await self._commit(self._batch_of([Progress(message=row, state="quarantined", reason=reason, cause=cause)]))
 
     async def _on_group_failure(self, group: AggregationGroup, error: Exception) -> None:
         """Postpones a group that cannot be ended now."""
@@ -209,7 +210,7 @@ class Aggregator:
             await self._process_isolated(safe, self._aggregate, self._on_message_failure)
             safe, size = [], 0
             if is_poison(crashes):
-                await self._quarantine(row, await self._context.forget_crashes(row, crashes))
+                await self._quarantine(row, await self._context.forget_crashes(row, crashes), "poison")
             else:
                 await self._process_isolated([row], self._aggregate, self._on_message_failure)
         await self._process_isolated(safe, self._aggregate, self._on_message_failure)
@@ -314,7 +315,7 @@ class Aggregator:
         stop = step_index(row.stage)
         name = group_name(planner, stop, group_key(row.uid, row.headers))
         groups = await self._store.read(aggregates.read_groups, [name])
-        input_error, lost_parts = await self._store.read(aggregates.read_lost_parts, row.row)
+        input_error, cause, lost_parts = await self._store.read(aggregates.read_lost_parts, row.row)
         batch = self._new_batch(groups)
         if input_error:
             # The message lacks parts until an operator has corrected and released it. Its group waits for them.
@@ -328,7 +329,9 @@ class Aggregator:
             details = _describe_parts(row, lost_parts)
             await asyncio.to_thread(batch.close_group, groups[name], planner, stop, details)
         state: MessageState = "quarantined" if input_error else "split"
-        batch.progress.append(Progress(message=row, state=state, reason=input_error, next_index=row.parts_done))
+        batch.progress.append(
+            Progress(message=row, state=state, reason=input_error, cause=cause, next_index=row.parts_done)
+        )
         await self._commit(batch)
 
     # Groups whose time has come
@@ -427,9 +430,7 @@ class Aggregator:
 
 def _are_duplicates(lost_parts: Sequence[LostPart]) -> bool:
     """Whether parts were lost, and only because they came before."""
-    return bool(lost_parts) and all(
-        item.state == "dropped" and item.reason.startswith("duplicate") for item in lost_parts
-    )
+    return bool(lost_parts) and all(item.state == "dropped" and item.cause == "duplicate" for item in lost_parts)
 
 
 def _describe_parts(row: OpenMessage, lost_parts: Sequence[LostPart]) -> dict[str, Any]:
@@ -437,7 +438,9 @@ def _describe_parts(row: OpenMessage, lost_parts: Sequence[LostPart]) -> dict[st
     failed = [item for item in lost_parts if item.state != "dropped"]
     return {
         "parts": row.parts_done,
-        "failed": [{name: getattr(item, name) for name in item.__struct_fields__} for item in failed],
+        "failed": [
+            {"part": item.part, "line": item.line, "state": item.state, "reason": item.reason} for item in failed
+        ],
         "dropped": len(lost_parts) - len(failed),
         "error": "",
     }

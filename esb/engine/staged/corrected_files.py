@@ -20,6 +20,7 @@ from esb.engine.staged.store.faulty_files import FaultyFile, split_digests
 from esb.engine.store.records import DuplicatePolicy, NewMessage, OpenMessage, file_name
 from esb.engine.store.store import Store
 from esb.errors import MessageError
+from esb.message.causes import Cause
 
 SAMPLE_ROWS, SAMPLE_BYTES = 200, 16_384
 """The beginning of a file by which earlier files are looked up."""
@@ -43,8 +44,9 @@ class Correction(Struct, frozen=True):
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> list[NewMessage]:
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
         reason = self.doubt or f"duplicate: this row came before in the file {self.name!r}, which this file corrects"
+        cause: Cause = "" if self.doubt else "duplicate"
         return [
-            new.ended("dropped" if policy == "drop" and self.is_exact else "unmatched", reason)
+            new.ended("dropped" if policy == "drop" and self.is_exact else "unmatched", reason, cause)
             if (self.doubt or new.part in self.repeated) and new.state != "dropped"
             else new
             for new in parts

@@ -30,6 +30,7 @@ from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.records import OpenMessage, Progress, StoredDelivery, has_unplanned
 from esb.engine.store.stages import Stage, stages_of
 from esb.errors import MessageError, StoreError
+from esb.message.causes import Cause
 
 log = logging.getLogger("esb.routing")
 
@@ -139,7 +140,7 @@ class RequestReply:
         await self._plan_isolated([row for row in rows if not crashes[row.row]])
         for row in rows:
             if is_poison(crashes[row.row]):
-                await self._quarantine(row, await self._context.forget_crashes(row, crashes[row.row]))
+                await self._quarantine(row, await self._context.forget_crashes(row, crashes[row.row]), "poison")
             elif crashes[row.row]:
                 await self._plan_isolated([row])
 
@@ -156,8 +157,8 @@ class RequestReply:
         log.error("planning %s failed", row.uid, exc_info=error, extra=about_message(row, "planning.failed"))
         await self._quarantine(row, failure_reason(error))
 
-    async def _quarantine(self, row: OpenMessage, reason: str) -> None:
-        await self._commit([RequestTurn(Progress(message=row, state="quarantined", reason=reason))])
+    async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> None:
+        await self._commit([RequestTurn(Progress(message=row, state="quarantined", reason=reason, cause=cause))])
 
     async def _plan_and_commit(self, rows: Sequence[OpenMessage]) -> Sequence[OpenMessage]:
         """Plans the messages one after the other in one thread, and commits them together. Returns the messages that

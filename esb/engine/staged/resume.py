@@ -102,7 +102,7 @@ def to_progress(row: OpenMessage, new: NewMessage) -> Progress:
     return Progress(
         message=row, made=new.made_messages, deliveries=new.deliveries, stage=new.stage, state=new.state,
         reason=new.reason, trace=new.trace, answer=new.answer, keys=new.keys, part_key=new.part_key,
-        config_hash=new.config_hash,
+        config_hash=new.config_hash, cause=new.cause,
     )  # fmt: skip
 
 

@@ -30,6 +30,7 @@ from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name
 from esb.engine.store.stages import Stage, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
+from esb.message.causes import Cause
 from esb.plugin.interfaces import PlanResult
 
 log = logging.getLogger("esb.routing")
@@ -143,7 +144,8 @@ class Splitter:
         crashes = self._context.count_crashes(row, row.parts_done)
         try:
             if is_poison(crashes):
-                return await self._quarantine(row, await self._context.forget_crashes(row, crashes, row.parts_done))
+                reason = await self._context.forget_crashes(row, crashes, row.parts_done)
+                return await self._quarantine(row, reason, "poison")
             if row.body_file is not None:
                 await asyncio.to_thread(row.body_file.check, row.body_sha256)
             await self._continue(row)
@@ -165,8 +167,8 @@ class Splitter:
             if not future.done():
                 future.set_result(None)
 
-    async def _quarantine(self, row: OpenMessage, reason: str) -> StoreError | None:
-        progress = Progress(message=row, state="quarantined", reason=reason, next_index=row.parts_done)
+    async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> StoreError | None:
+        progress = Progress(message=row, state="quarantined", reason=reason, cause=cause, next_index=row.parts_done)
         try:
             is_split = Stage.parse(row.stage).kind == "split"
             planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
@@ -193,7 +195,9 @@ class Splitter:
                     await self._replan(planner, row)
             case Stage("taken", node):
                 reason, parks = f"duplicate: node {node} has this key already", planner.spec.duplicate == "park"
-                await self._commit(Progress(message=row, state="unmatched" if parks else "dropped", reason=reason))
+                await self._commit(
+                    Progress(message=row, state="unmatched" if parks else "dropped", reason=reason, cause="duplicate")
+                )
             case Stage("conflict", node):
                 reason = f"conflict: node {node} has this key with another body"
                 await self._commit(Progress(message=row, state="quarantined", reason=reason))

@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.message.causes import Cause
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
 from esb.plugin.sources import Position, Version
@@ -141,6 +142,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     stage: str = ""
     state: MessageState = "open"
     reason: str = ""
+    cause: Cause = ""
     keys: BusinessKeys = {}
     part_key: PartKey | None = None
     trace: bytes = b""
@@ -158,9 +160,11 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     duplicate: DuplicatePolicy = "answer"
     must_be_stored: bool = False
 
-    def ended(self, state: MessageState, reason: str) -> NewMessage:
+    def ended(self, state: MessageState, reason: str, cause: Cause = "") -> NewMessage:
         """The message in this state, without anything that its plan causes."""
-        return replace(self, state=state, reason=reason, stage="", deliveries=(), made_messages=(), answer=None)
+        return replace(
+            self, state=state, reason=reason, cause=cause, stage="", deliveries=(), made_messages=(), answer=None
+        )
 
     def as_maybe_sent(self) -> NewMessage:
         """The message with deliveries that their targets may have already."""
@@ -268,7 +272,7 @@ class Stored(Struct, frozen=True, kw_only=True):
 
 class AttemptRecord(Struct, frozen=True, kw_only=True):
     """A failed attempt as structured fields, not as text. `kind` is the error class; `ms` its duration; `node` the node
-    that tried, where that is another."""
+    that tried, where that is another; `batch` the batch in which the target has refused only this delivery."""
 
     n: int
     at: float
@@ -278,6 +282,7 @@ class AttemptRecord(Struct, frozen=True, kw_only=True):
     params: Mapping[str, Any] = {}
     ms: float = 0.0
     node: str = ""
+    batch: str = ""
 
 
 class DeliveryAnswer(Struct, frozen=True, kw_only=True):
@@ -335,6 +340,7 @@ class Settlement(Struct, frozen=True, kw_only=True):
     state: DeliveryState
     due: float | None = None
     reason: str = ""
+    cause: Cause = ""
     attempt: AttemptRecord | None = None
     counts: bool = True  # an attempt was made: `attempts` goes up
     maybe_sent: bool = False
@@ -435,6 +441,9 @@ class Progress(Struct, frozen=True, kw_only=True):
     state: MessageState = "open"
     """"open" continues the planning. Any other state ends it: "split" when parts were made, or the state of a plan."""
     reason: str = ""
+    cause: Cause = ""
+    gathered_into: str = ""
+    """The uid of the message that its group will make."""
     trace: bytes | None = None
     stays_open: bool = False
     """Nothing is left to plan, but other messages decide when this one continues."""

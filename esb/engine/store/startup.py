@@ -40,7 +40,8 @@ _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 _POISONED = "poison: the process died {n} times during the delivery"
 _COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, note = '' WHERE id = ? AND state = 'due'
 RETURNING id, crashes, batch, target"""
-_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, fingerprint = ? WHERE +state = 'due' AND id IN (
+_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, cause = 'poison', fingerprint = ?
+WHERE +state = 'due' AND id IN (
 SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
 AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?)"""
 

@@ -76,5 +76,5 @@ async def test_the_parts_of_a_whole_are_waited_for_until_none_is_on_its_way(tmp_
         await store.save_progress(taken(part))
         _, [ready] = await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file)
         assert ready.uid == whole.uid
-        error, [lost] = await store.read(aggregates.read_lost_parts, whole.row)
+        error, _, [lost] = await store.read(aggregates.read_lost_parts, whole.row)
         assert (error, lost.part, lost.state, lost.reason) == ("", 2, "quarantined", "bad")

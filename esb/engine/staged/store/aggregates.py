@@ -18,6 +18,7 @@ from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, OpenMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.message.causes import Cause
 
 MAX_LOST_PARTS = 1000
 """Parts that never reached their group and are reported one by one."""
@@ -36,7 +37,7 @@ WHERE held > 0 GROUP BY route, step
 ORDER BY route, step"""
 _UNPLANNED_PART = "SELECT 1 FROM message m INDEXED BY message_staged WHERE m.stage <> '' AND m.parent = ? LIMIT 1"
 _PASSED = "SELECT 1 FROM message WHERE parent = ? AND made = 'part' AND state IN ('open', 'done') LIMIT 1"
-_LOST = """SELECT part, state, reason, trace FROM message WHERE parent = ? AND made = 'part'
+_LOST = """SELECT part, state, reason, cause, trace FROM message WHERE parent = ? AND made = 'part'
 AND state IN ('quarantined', 'unmatched', 'dropped', 'dead', 'expired') ORDER BY part LIMIT ?"""
 
 
@@ -107,6 +108,7 @@ class LostPart(Struct, frozen=True):
     line: int | None
     state: str
     reason: str
+    cause: Cause
 
 
 def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDelivery]:
@@ -279,14 +281,14 @@ def has_passed_parts(db: sqlite3.Connection, whole: int) -> bool:
     return db.execute(_PASSED, (whole,)).fetchone() is not None
 
 
-def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, list[LostPart]]:
+def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, Cause, list[LostPart]]:
     """Why a split message ended early ("" when it did not), and its parts that ended on their way."""
-    reason = db.execute("SELECT reason FROM message WHERE id = ?", (whole,)).fetchone()
+    error, error_cause = db.execute("SELECT reason, cause FROM message WHERE id = ?", (whole,)).fetchone() or ("", "")
     found = [
-        LostPart(part, (unpack_values(trace).get("part") or (None,) * 4)[3], state, why)
-        for part, state, why, trace in db.execute(_LOST, (whole, MAX_LOST_PARTS))
+        LostPart(part, (unpack_values(trace).get("part") or (None,) * 4)[3], state, why, cause)
+        for part, state, why, cause, trace in db.execute(_LOST, (whole, MAX_LOST_PARTS))
     ]
-    return "" if reason is None else reason[0], found
+    return error, error_cause, found
 
 
 def read_open_groups(db: sqlite3.Connection) -> list[OpenGroups]:

@@ -35,7 +35,7 @@ _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited
 WHERE m.id IN (SELECT value FROM json_each(?))"""
 _ASKED = "SELECT message, state FROM delivery WHERE message IN (SELECT value FROM json_each(?)) AND ended_at IS NULL"
 _UPDATE = """UPDATE message SET stage = ?, state = ?, reason = ?, parts = ?, trace = ?, open = ?, worst = ?,
-fingerprint = ?, closed_at = ? WHERE id = ?"""
+fingerprint = ?, closed_at = ?, cause = ?, gathered_into = ? WHERE id = ?"""
 
 _ids = msgspec.json.Encoder().encode
 
@@ -164,7 +164,8 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     over = not progress.stage and (parent.root is not None or progress.state != "open")
     if progress.answer is not None or over:
         transaction.reply_notices.append((message.row, progress.answer, ""))
-    return progress.stage, after, reason, made, trace, left, worst, mark, closed, message.row
+    facts = progress.cause, progress.gathered_into
+    return progress.stage, after, reason, made, trace, left, worst, mark, closed, *facts, message.row
 
 
 def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
@@ -216,7 +217,7 @@ def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
 def plan_again(db: sqlite3.Connection, row: int) -> Any:
     """Resets a message that ended in planning, so that it is planned anew."""
     return db.execute(
-        "UPDATE message SET state = 'open', stage = 'release', reason = '', worst = 0, fingerprint = NULL,"
+        "UPDATE message SET state = 'open', stage = 'release', reason = '', cause = '', worst = 0, fingerprint = NULL,"
         " closed_at = NULL, open = 1 + (SELECT count(*) FROM delivery WHERE message = message.id"
         " AND state IN ('due', 'parked', 'forwarded')) WHERE id = ?",
         (row,),

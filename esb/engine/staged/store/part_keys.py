@@ -11,7 +11,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from esb.engine.store.encryption.key_names import stored_name
-from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.handed_over import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
 from esb.engine.store.outbox.idempotency import (
     DUPLICATE_STATES,
@@ -25,11 +24,12 @@ from esb.engine.store.outbox.idempotency import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
+from esb.message.causes import Cause
 
 _HELD_SCOPE = "held repeat"
 """The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
 _UNSENT_STATES = (*HELD_STATES, "dropped")
-_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND {opened('m.reason')} NOT GLOB 'duplicate*' AND NOT {HAS_RECIPIENTS}"
+_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
 _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
 WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
@@ -128,8 +128,8 @@ class PartKeys:
         unplanned = Progress(message=progress.message, keys=progress.keys)
         holder = self._find((self._scope, key.key))
         if holder is not None and not (holder.is_unsent or holder.is_free):
-            state, reason = self._end_repeat(key, uid, holder)
-            return replace(unplanned, state=state, reason=reason)
+            state, reason, cause = self._end_repeat(key, uid, holder)
+            return replace(unplanned, state=state, reason=reason, cause=cause)
         self._take(key, uid, holder)
         return (
             replace(unplanned, stage=KEY_PENDING, config_hash=progress.config_hash)
@@ -179,14 +179,14 @@ class PartKeys:
                 reason = f"it broke off, and parts of it came again in message {whole}; a release sends them twice"
                 change_held(self._transaction, broken, "quarantined", reason)
 
-    def _end_repeat(self, key: PartKey, uid: str, holder: Holder) -> tuple[MessageState, str]:
-        """The state and reason of a part whose key another part has."""
+    def _end_repeat(self, key: PartKey, uid: str, holder: Holder) -> tuple[MessageState, str, Cause]:
+        """The state, reason and cause of a part whose key another part has."""
         state = DUPLICATE_STATES.get(key.duplicate, "dropped")
         reason = f"duplicate of message {holder.uid}"
         if holder.payload != key.payload:
             state, reason = "quarantined", f"conflict: message {holder.uid} has the same once key with other values"
         _mark_held(self._transaction, uid, state)
-        return state, reason
+        return state, reason, "duplicate" if holder.payload == key.payload else ""
 
 
 def _mark_held(transaction: Transaction, uid: str, state: str) -> None:
@@ -199,15 +199,15 @@ def change_held(transaction: Transaction, row: int, state: MessageState, reason:
     query = f"SELECT route, accepted_at, state FROM message WHERE id = ? AND {ENDED_IN_PLANNING}"
     for route, accepted_at, before in transaction.db.execute(query, (row,)).fetchall():
         transaction.db.execute(
-            "UPDATE message SET state = ?, reason = ?, fingerprint = ?, closed_at = ? WHERE id = ?",
+            "UPDATE message SET state = ?, reason = ?, cause = '', fingerprint = ?, closed_at = ? WHERE id = ?",
             (state, reason, fingerprint(reason) if state in HELD_STATES else None, transaction.now, row),
         )
         transaction.entries.add_message(route, accepted_at, before, -1)
         transaction.entries.add_message(route, accepted_at, state)
 
 
-def describe_unstored(transaction: Transaction, whole: int, parts: int, cause: str) -> str:
+def describe_unstored(transaction: Transaction, whole: int, parts: int, fate: str) -> str:
     """The reason of a split message: how many of its parts were not stored."""
     query = "SELECT count(*) FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
     missing = parts - transaction.db.execute(query, (whole,)).fetchone()[0]
-    return f"{missing} of {parts} parts are {cause}" if missing > 0 else ""
+    return f"{missing} of {parts} parts are {fate}" if missing > 0 else ""

@@ -45,13 +45,14 @@ _SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE (state IN ('quaran
 OR (state = 'dead' AND route = :route))
 AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down CROSS JOIN delivery d ON d.message = down.id))
 LIMIT 1"""
-_END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, ended_at = ? WHERE id = ?"""
+_END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, error = ?, cause = '', ended_at = ?
+WHERE id = ?"""
 _CLOSE_REQUEST = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
 _NOTE = "UPDATE message SET reason = ? WHERE id = ? AND reason = ''"
 _NAMED = f"""SELECT id FROM message WHERE uid = ? UNION ALL
 SELECT * FROM (SELECT message FROM keyed WHERE value IN {any_form("?")} ORDER BY message DESC LIMIT 100)"""
 """Messages that a reply may be for, by their uid (or a delivery id) and by their business keys."""
-_ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, fingerprint = ?, closed_at = ?,
+_ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, cause = '', fingerprint = ?, closed_at = ?,
 open = open - (stage <> ''), stage = '' WHERE id = ?"""
 UID_LENGTH = 36
 """Characters of a message's uid; the id of a delivery begins with it."""

@@ -18,6 +18,7 @@ from esb.engine.store.records import Acceptance, MessageState, Stored
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.errors import Busy, Conflict
+from esb.message.causes import Cause
 from esb.message.ids import derived_uid
 
 SOURCE_ID_SCOPE = key_names.SOURCE_ID_SCOPE
@@ -211,7 +212,8 @@ def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, accept
     """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
     row, uid = item.messages[0][:2]
     _change_uid(item, derived_uid(uid, "repeat", transaction.node, str(row)))
-    _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], f"duplicate of message {first.uid}")
+    reason = f"duplicate of message {first.uid}"
+    _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], reason, "duplicate")
     _, uid, *rest = item.messages[0]
     return Stored(uid=uid, duplicate=True, is_own_message=True, state=rest[10], message=row)
 
@@ -284,22 +286,21 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
                 same = found[0] == once.payload
                 state = DUPLICATE_STATES[once.duplicate] if same else "quarantined"
                 kind = "duplicate" if same else "conflict with another body"
-                _end_message(
-                    transaction, item, place, state, f"{kind}: message {found[1]} had the key {once.key!r:.80} first"
-                )
+                reason = f"{kind}: message {found[1]} had the key {once.key!r:.80} first"
+                _end_message(transaction, item, place, state, reason, "duplicate" if same else "")
                 continue
             save_key(transaction, name, once.payload, uid, once.lifetime_s)
     return notes
 
 
-def _end_message(transaction: Transaction, item: Draft, place: int, state: str, reason: str) -> None:
+def _end_message(transaction: Transaction, item: Draft, place: int, state: str, reason: str, cause: Cause) -> None:
     """Ends a message of the draft in this state, with its body and without its deliveries and hand-overs."""
     row = item.messages[place][0]
     while (child := next((at for at, made in enumerate(item.messages) if made[3] == row), None)) is not None:
         _remove_message(transaction, item, child, "", {})
     cells = list(item.messages[place])
     cells[11:16] = ["", state, reason, 0, 0]
-    cells[22:24] = [fingerprint(reason) if state in HELD_STATES else None, transaction.now]
+    cells[22:25] = [fingerprint(reason) if state in HELD_STATES else None, transaction.now, cause]
     item.messages[place] = tuple(cells)
     notices = [(at, None if at == row else answer, target) for at, answer, target in item.reply_notices or ()]
     item.reply_notices = notices or None

@@ -39,7 +39,7 @@ FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
 """Failed attempts of one delivery that are stored in full: the first ones and the last ones. All are counted."""
 
 _DELIVER = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', crashes = 0,
-ended_at = ?, {} AND state IN ('due', 'forwarded') AND line IS NULL"""
+cause = '', ended_at = ?, {} AND state IN ('due', 'forwarded') AND line IS NULL"""
 _WITH_ONE_NOTE = _DELIVER.format("note = ? WHERE id IN (SELECT value FROM json_each(?))")
 _WITH_NOTES = _DELIVER.format(
     "note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
@@ -55,13 +55,13 @@ _NOT_DONE = "SELECT id, state FROM message WHERE id IN (SELECT value FROM json_e
 _FOUND = """SELECT d.state, d.attempts, d.line, d.order_key, d.size, m.accepted_at, m.open, m.worst, m.state, m.stage,
 m.route, d.target FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _SETTLE = """UPDATE delivery SET state = ?, due = ?, attempts = attempts + ?, crashes = 0,
-maybe_sent = max(maybe_sent, ?), error = ?, note = ?, fingerprint = ?, ended_at = ?,
+maybe_sent = max(maybe_sent, ?), error = ?, cause = ?, note = ?, fingerprint = ?, ended_at = ?,
 batch = CASE WHEN ? THEN '' ELSE batch END WHERE id = ?"""
 _OPEN = """UPDATE message SET open = ?, worst = ?,
 closed_at = CASE WHEN closed_at IS NULL THEN NULL ELSE coalesce(?, closed_at) END WHERE id = ?"""
 _MESSAGE = "UPDATE message SET open = ?, worst = ?, state = ?, closed_at = ? WHERE id = ?"
-_ATTEMPT = """INSERT OR REPLACE INTO attempt (delivery, n, at, node, class, code, place, params, ms)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+_ATTEMPT = """INSERT OR REPLACE INTO attempt (delivery, n, at, node, class, code, place, params, ms, batch)
+VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 
 RESULTS: Mapping[str, SettlementResult] = {
     state: SettlementResult(state=state) for state in ("open", *STATE_BY_SEVERITY)
@@ -187,8 +187,8 @@ def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
         if after == "due" and (line is None or ordering.is_head(transaction.db, row.row, row.target, key))
         else None
     )
-    error = item.reason if after == item.state else "parked during the delivery"
-    given = (after, due, item.counts, item.maybe_sent, error, item.note, mark, ended, item.leaves_batch, row.row)
+    why = (item.reason, item.cause) if after == item.state else ("parked during the delivery", "")
+    given = (after, due, item.counts, item.maybe_sent, *why, item.note, mark, ended, item.leaves_batch, row.row)
     transaction.db.execute(_SETTLE, given)
     record_nodes(transaction, (row,))
     sent_records.save_records(transaction, (item,))
@@ -216,8 +216,8 @@ def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
 
 
 def _fingerprint(item: Settlement) -> str:
-    cause = "" if item.attempt is None else f"{item.attempt.kind} {item.attempt.code}"
-    return fingerprint(item.reason, cause)
+    error = "" if item.attempt is None else f"{item.attempt.kind} {item.attempt.code}"
+    return fingerprint(item.reason, error)
 
 
 def _update_line(transaction: Transaction, item: Settlement, after: str, key: str) -> list[StoredDelivery]:
@@ -254,7 +254,8 @@ def record_attempt(transaction: Transaction, delivery: int, attempt: AttemptReco
     n = max(attempt.n, (known or 0) + 1)
     node = attempt.node or transaction.node
     transaction.db.execute(
-        _ATTEMPT, (delivery, n, attempt.at, node, attempt.kind, attempt.code, attempt.place, params, attempt.ms)
+        _ATTEMPT,
+        (delivery, n, attempt.at, node, attempt.kind, attempt.code, attempt.place, params, attempt.ms, attempt.batch),
     )
     if n - LAST_ATTEMPTS > FIRST_ATTEMPTS:
         transaction.db.execute("DELETE FROM attempt WHERE delivery = ? AND n = ?", (delivery, n - LAST_ATTEMPTS))

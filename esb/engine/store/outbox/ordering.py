@@ -24,7 +24,8 @@ _BEFORE = f"SELECT max(line), max(seq) FROM delivery WHERE {_AT_TARGET}"
 _BEFORE_ON_SLIP = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _NEXT = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
 _NEXT_ON_SLIP = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
-_PARK = """UPDATE delivery SET state = 'parked', error = ?, fingerprint = ? WHERE target = ? AND order_key = ?
+_PARK = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
+WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
 _STUCK = f"""SELECT id, order_key FROM delivery WHERE target = ? AND line = {IN_LINE} AND state IN ('dead', 'parked')
 AND order_key NOT LIKE '{SLIP_PREFIX}%' AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target

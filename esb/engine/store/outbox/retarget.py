@@ -20,10 +20,10 @@ AND state IN ('due', 'forwarded', 'parked', 'dead', 'delivered')"""
 """The message has a delivery to the new target that did not come from the old one."""
 _TWICE = f"""SELECT count(*) FROM delivery d WHERE d.target = :old AND d.state = 'due'
 AND EXISTS ({_HAS.replace(":message", "d.message")})"""
-_ENDED = "UPDATE delivery SET state = 'superseded', due = NULL, error = ?, ended_at = ? WHERE id = ?"
+_ENDED = "UPDATE delivery SET state = 'superseded', due = NULL, error = ?, cause = '', ended_at = ? WHERE id = ?"
 _LAST = "SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND round = ?"
 _MOVE = """UPDATE delivery SET target = ?, nr = ?, due = ?, order_key = ?, seq = ?, line = ?, attempts = 0, crashes = 0,
-maybe_sent = 0, error = '', since = ?, origin = ? WHERE id = ?"""
+maybe_sent = 0, error = '', cause = '', since = ?, origin = ? WHERE id = ?"""
 
 NO_TARGET = "no-target: the configuration had no target with this name"
 
@@ -78,7 +78,7 @@ def move_deliveries(transaction: Transaction, old: str, new: str, ordered: bool,
 
 def park_without_target(transaction: Transaction, target: str, limit: int) -> int:
     """Parks the rows of a target that no longer exists; returns how many, `limit` at most."""
-    cells = "state = 'parked', due = NULL, error = ?, fingerprint = ?"
+    cells = "state = 'parked', due = NULL, error = ?, cause = 'no-target', fingerprint = ?"
     given = (NO_TARGET, fingerprint(NO_TARGET), target, limit)
     found = transaction.db.execute(
         f"UPDATE delivery SET {cells} WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"

@@ -145,6 +145,7 @@ def add_messages(
                 new.config_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body, packed_headers,
                 packed_source, pack(new.keys) if new.keys else None, new.trace or None, new.expires,
                 fingerprint(new.reason) if new.state in HELD_STATES else None, None if state == "open" else now,
+                new.cause,
             )
         )  # fmt: skip
         if new.keys:
@@ -297,8 +298,8 @@ _VARIES = re.compile(
 )
 
 
-def fingerprint(reason: str, cause: str = "") -> str:
+def fingerprint(reason: str, prefix: str = "") -> str:
     """The part of a reason that similar errors share: numbers (except a status), ids, pseudonyms and quoted texts are
     left out, and so are the value that broke a rule and the number of other broken rules."""
     alike = _VARIES.sub("#", _RULE.sub("", reason[:300]))[:100].strip()
-    return f"{cause} {alike}".strip() if cause else alike
+    return f"{prefix} {alike}".strip() if prefix else alike

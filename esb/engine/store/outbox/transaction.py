@@ -30,7 +30,8 @@ from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
-accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at)""")
+accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at,
+cause)""")
 _DELIVERY = BulkInsert("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
 params, expires, error, fingerprint, ended_at, since, maybe_sent)""")
 _FILE_NAME = BulkInsert("file_name (message, name)")

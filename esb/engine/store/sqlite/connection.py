@@ -89,7 +89,7 @@ class Connection:
         configure(db, durable=self._durable)
         if migrations.needs_migration(db):
             log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
-            migrations.migrate(db)
+            migrations.migrate(db, self._cipher)
             log.info("the store is converted")
         if self._numbers is not None:  # opened again, perhaps after the commit of a rotation has failed
             key_records.follow_store(db, self._cipher)

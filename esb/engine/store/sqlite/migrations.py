@@ -8,11 +8,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from uuid import uuid4
 
+from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import chain_older_records
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.outbox.rows import unpack_values
 from esb.errors import StoreCorrupt, StoreError
+from esb.message.causes import Facts, RecordKind, derive_facts
+from esb.message.cipher import NO_CIPHER, Cipher
 
 APPLICATION_ID = 0x45534231
 """The id of esb's files in SQLite's header ("ESB1")."""
@@ -103,6 +106,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("counters.sql").read_text(),
     SCHEMA_FILE.with_name("tables.sql").read_text(),
     _add_governance,
+    SCHEMA_FILE.with_name("facts.sql").read_text(),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -116,6 +120,7 @@ def schema_version() -> int:
 
 def create_schema(db: sqlite3.Connection, node: str) -> None:
     """Creates an empty store of the newest version in one transaction, with an id of its own for this node."""
+    _add_functions(db, NO_CIPHER)
     db.execute("BEGIN IMMEDIATE")
     for statement in split_statements(SCHEMA_FILE.read_text()):
         db.execute(statement)
@@ -148,10 +153,10 @@ def needs_migration(db: sqlite3.Connection) -> bool:
 def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
     script = ""
+    _add_functions(db, cipher_of(db))
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sent'").fetchone() is None:
         script += SCHEMA_FILE.with_name("older_store.sql").read_text()
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'file_name'").fetchone() is None:
-        _add_functions(db)
         script += """CREATE TEMP VIEW file_name AS
             SELECT id AS message, folded_file_name(source) AS name FROM message WHERE made = 'source';"""
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'account_total'").fetchone() is None:
@@ -162,12 +167,16 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
         script += SCHEMA_FILE.with_name("tables.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'caller_day'").fetchone() is None:
         script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
+    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_facts'").fetchone() is None:
+        script += SCHEMA_FILE.with_name("older_facts.sql").read_text()
     if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
 
 
-def migrate(db: sqlite3.Connection) -> int:
-    """Runs every missing migration in a transaction of its own; returns how many there were."""
+def migrate(db: sqlite3.Connection, cipher: Cipher = NO_CIPHER) -> int:
+    """Runs every missing migration in a transaction of its own; returns how many there were. `cipher` opens the
+    texts of an encrypted store."""
+    _add_functions(db, cipher)
     before: int = db.execute("PRAGMA user_version").fetchone()[0]
     for number in range(before, schema_version()):
         db.execute("BEGIN IMMEDIATE")
@@ -184,7 +193,6 @@ def migrate(db: sqlite3.Connection) -> int:
 def _apply(db: sqlite3.Connection, number: int) -> None:
     """Runs one migration, from this version to the next, within the open transaction."""
     step = MIGRATIONS[number - 1]
-    _add_functions(db)
     if callable(step):
         step(db)
     else:
@@ -193,9 +201,20 @@ def _apply(db: sqlite3.Connection, number: int) -> None:
     db.execute(f"PRAGMA user_version = {number + 1}")
 
 
-def _add_functions(db: sqlite3.Connection) -> None:
+def _add_functions(db: sqlite3.Connection, cipher: Cipher) -> None:
     """Adds the SQL functions that migrations and stand-ins use."""
     db.create_function("folded_file_name", 1, lambda source: fold_text(received_name(unpack_values(source))))
+    db.create_function("derived_cause", 3, lambda *record: _facts_of(cipher, *record).cause)
+    db.create_function("derived_link", 3, lambda *record: _facts_of(cipher, *record).link)
+
+
+def _facts_of(cipher: Cipher, kind: RecordKind, state: str, cell: str | bytes) -> Facts:
+    """The facts in a stored text, or in the parameters of an attempt."""
+    try:
+        text = cipher.open_text(cell) if isinstance(cell, str) else unpack_values(cipher.open(cell)).get("text", "")
+    except StoreCorrupt:  # one damaged row must not keep the bus from starting; each query of it reports the damage
+        return Facts()
+    return derive_facts(kind, state, str(text))
 
 
 def split_statements(script: str) -> Iterator[str]:

@@ -1,0 +1,86 @@
+"""Causes: the facts behind the reason of a message, a delivery or a pause.
+
+A reason is a text for people, and users word many of them. So no decision reads a reason; it reads the cause.
+Releases up to 0.3 stored and sent only the text. `derive_facts` is the one function that reads their sentences.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, Literal, NamedTuple, get_args
+
+MessageCause = Literal["duplicate", "discarded", "erased", "no-case", "poison"]
+DeliveryCause = Literal["no-target", "poison", "replayed", "unnumbered"]
+PauseCause = Literal["circuit-open", "rejections"]
+Cause = Literal["", MessageCause, DeliveryCause, PauseCause, "unknown-request"]
+"""Empty: no decision depends on it. docs/concepts/store-format.md describes the others."""
+
+RecordKind = Literal["message", "blank message", "delivery", "attempt", "pause", "action", "response"]
+"""A blank message has neither a body nor keys. A response is another node's answer to an admin request."""
+
+
+class Facts(NamedTuple):
+    """`link` is the id of a message's group, of an attempt's batch, or of an action's plan."""
+
+    cause: Cause = ""
+    link: str = ""
+
+
+class _Sentence(NamedTuple):
+    """A text that the bus wrote for records in these states, or in any. The group of the pattern is the link."""
+
+    states: Sequence[str]
+    pattern: str
+    cause: Cause = ""
+
+
+_CAUSES: Final[Mapping[str, Cause]] = {cause: cause for cause in get_args(Cause)}
+_UID: Final = "[0-9a-f-]{36}"
+_POISON: Final = r"poison: the process died \d+ times"
+_REPEATED: Final = ("dropped", "unmatched")
+_OF_MESSAGES: Final = (
+    _Sentence(("gathered",), f"gathered into ({_UID})"),
+    _Sentence(_REPEATED, f"duplicate of message {_UID}", "duplicate"),
+    _Sentence(_REPEATED, f"duplicate: message {_UID} had the key .+ first", "duplicate"),
+    _Sentence(_REPEATED, "duplicate: node .+ has this key already", "duplicate"),
+    _Sentence(_REPEATED, "duplicate: this row came before in the file .+, which this file corrects", "duplicate"),
+    _Sentence(_REPEATED, r"duplicate: number -?\d+ (?:waits already|has gone on)", "duplicate"),
+    _Sentence(("dropped",), "discarded: .*", "discarded"),
+    _Sentence(("unmatched", "dropped", "dead", "quarantined"), "no case is true", "no-case"),
+    _Sentence(("quarantined", "open"), rf"{_POISON} while this message was planned(?:; \d+ parts .+)?", "poison"),
+)
+_SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
+    "message": _OF_MESSAGES,
+    "blank message": (*_OF_MESSAGES, _Sentence((), "erased", "erased")),
+    "delivery": (
+        _Sentence(("parked",), f"{_POISON} during the delivery", "poison"),
+        _Sentence(("parked",), "no-target: the configuration had no target with this name", "no-target"),
+        _Sentence(("superseded",), "replayed to .+", "replayed"),
+        _Sentence(("due",), "D800 .+", "unnumbered"),
+    ),
+    "attempt": (_Sentence(("D641",), r".*? in batch ([0-9a-f]{32}\.[^\s:]+).*"),),
+    "pause": (
+        _Sentence(("bus",), r"circuit open after \d+ failures in .+", "circuit-open"),
+        _Sentence(("bus",), r"\d+ messages rejected in a row: .*", "rejections"),
+    ),
+    "action": (_Sentence((), "plan ([0-9a-f]+)"),),
+    "response": (_Sentence(("404",), "unknown request [A-Z]+ /.*", "unknown-request"),),
+}
+"""The sentences of released versions. They stay as they are when the bus gets other words."""
+
+
+def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
+    """Reads the text of an old row or of an older node. Only a whole sentence of the bus counts.
+
+    The `state` of an attempt is its code, of a pause its actor, and of a response its status.
+    """
+    for states, pattern, cause in _SENTENCES[kind]:
+        if (not states or state in states) and (found := re.fullmatch(pattern, text, re.DOTALL)):
+            return Facts(cause, *found.groups())
+    return Facts()
+
+
+def received_cause(stated: str | None, kind: RecordKind, state: str, text: str) -> Cause:
+    """The cause in a record from another node. An older node states None; a newer one may state an unknown cause."""
+    return derive_facts(kind, state, text).cause if stated is None else _CAUSES.get(stated, "")
