@@ -96,7 +96,7 @@ class Table:
         if self.name in KEY_TABLES:
             new += key_names.seal_name(cipher, key_names.open_name(cipher, (cells[0], cells[1])))
         for cell, seal in zip(cells[len(new) :], SEALED[self.name].values(), strict=True):
-            is_done = not cell or cell.startswith(_prefix(cipher.key_id, type(cell)))
+            is_done = not cell or cell.startswith(key_prefix(cipher.key_id, type(cell)))
             new.append(cell if is_done else seal(cipher, open_cell(cipher, cell)))
         return [None if after == before else after for before, after in zip(cells, new, strict=True)]
 
@@ -107,7 +107,7 @@ def _from_hex(kind: str, cell: Any) -> Any:
     return bytes.fromhex(cell).decode() if kind == "TEXT" else bytes.fromhex(cell)
 
 
-def _prefix(key_id: str, kind: type) -> Any:
+def key_prefix(key_id: str, kind: type) -> Any:
     return TEXT_MARK + key_id if kind is str else BYTES_MARK + bytes.fromhex(key_id)
 
 
@@ -162,7 +162,7 @@ def find_unconverted(db: sqlite3.Connection, key_ids: Sequence[str]) -> list[str
             f"instr(CAST(substr({column}, 1, 300) AS BLOB), x'{prefix.hex()}')"
             for column in Table(db, name).sealed
             for key_id in key_ids
-            for prefix in (_prefix(key_id, str).encode(), _prefix(key_id, bytes))
+            for prefix in (key_prefix(key_id, str).encode(), key_prefix(key_id, bytes))
         ]
         if marks and db.execute(f"SELECT 1 FROM {name} WHERE {' OR '.join(marks)} LIMIT 1").fetchone():
             found.append(name)

@@ -6,12 +6,12 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-_MAX_LENGTH: Final = 64
-_FORMS: Final = re.compile(
+_MAX_CELL_CHARS: Final = 64
+_CELL_FORMS: Final = re.compile(
     r"(?P<number>[+-]?\d+(?:\.\d+)?-?)|(?P<comma>[+-]?[\d.]+,\d+-?)|(?P<hyphens>\d{4}-\d\d-\d\d(?:[T ].*)?)"
     r"|(?P<dots>\d\d?\.\d\d?\.\d{2,4}(?: .*)?)|(?P<slashes>\d\d?/\d\d?/\d{2,4}(?: .*)?)"
 )
-_KINDS: Final[Mapping[str | None, str]] = {
+_CELL_KINDS: Final[Mapping[str | None, str]] = {
     "number": "a number",
     "comma": "a number with a comma",
     "hyphens": "a date with hyphens",
@@ -31,5 +31,5 @@ def as_cell(value: Any) -> Any:
     """A Cell for such a text, None for an empty one, else the value."""
     if type(value) is not str:
         return value
-    found = _FORMS.fullmatch(value) if len(value) < _MAX_LENGTH else None
-    return (value or None) if found is None else Cell(value, _KINDS[found.lastgroup])
+    found = _CELL_FORMS.fullmatch(value) if len(value) < _MAX_CELL_CHARS else None
+    return (value or None) if found is None else Cell(value, _CELL_KINDS[found.lastgroup])
