@@ -4,19 +4,32 @@ payload."""
 from __future__ import annotations
 
 import hmac
+import re
 import sqlite3
 from calendar import SATURDAY
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
-from esb.features.quality.cell_kinds import Cell, as_cell
+
+_MAX_CELL_CHARS: Final = 64
+_CELL_FORMS: Final = re.compile(
+    r"(?P<number>[+-]?\d+(?:\.\d+)?-?)|(?P<comma>[+-]?[\d.]+,\d+-?)|(?P<hyphens>\d{4}-\d\d-\d\d(?:[T ].*)?)"
+    r"|(?P<dots>\d\d?\.\d\d?\.\d{2,4}(?: .*)?)|(?P<slashes>\d\d?/\d\d?/\d{2,4}(?: .*)?)"
+)
+_CELL_KINDS: Final[Mapping[str | None, str]] = {
+    "number": "a number",
+    "comma": "a number with a comma",
+    "hyphens": "a date with hyphens",
+    "dots": "a date with dots",
+    "slashes": "a date with slashes",
+}
 
 LEARNING_MESSAGES: Final = 200
 """Messages after which a baseline is complete, and anything else is new."""
@@ -37,6 +50,21 @@ VOLUME_FACTOR: Final = 5
 _SOURCE: Final = "drift."
 _VOLUME = """SELECT hour, n FROM account WHERE book = 'messages' AND name = ? AND entry = 'accepted' AND hour >= ?
 AND hour < ?"""
+
+
+class Cell(NamedTuple):
+    """A text that looks like a number or a date. In a field that has other texts too, its kind means nothing."""
+
+    text: str
+    kind: str
+
+
+def as_cell(value: Any) -> Any:
+    """A Cell for such a text, None for an empty one, else the value."""
+    if type(value) is not str:
+        return value
+    found = _CELL_FORMS.fullmatch(value) if len(value) < _MAX_CELL_CHARS else None
+    return (value or None) if found is None else Cell(value, _CELL_KINDS[found.lastgroup])
 
 
 class Field(Struct, omit_defaults=True):
