@@ -188,7 +188,7 @@ class TryRequest(Named):
     to: NotRequired[dict[str, str]]
 
 
-# Held items and replays
+# Held items
 
 
 class Held(TypedDict):
@@ -241,30 +241,6 @@ class FixRequest(Held, Action):
     id: str
     text: str
     base: str
-
-
-class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
-    through: str
-
-
-class StartReplayRequest(Named, SelectingAll, Action, total=False):
-    kind: Required[Literal[HeldQueue, "delivered"]]
-    table: str
-    through: str
-    rate: str
-    wait: str
-    configuration: str
-    total: str
-
-
-class SendAgainRequest(Action, Withholding, total=False):
-    id: Required[str]
-    through: str
-    dry: bool
-
-
-class StopReplayRequest(Named, Action):
-    pass
 
 
 class OutputsRequest(Action):

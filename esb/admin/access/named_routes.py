@@ -19,7 +19,6 @@ from esb.config.tools.affected_routes import changed_routes, changed_targets, li
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
-from esb.features.replay import records
 from esb.plugin.registry import is_unchanged
 
 
@@ -120,20 +119,6 @@ async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
     bare |= {} if limit.patterns == ALL_ROUTES else {ONLY_ROUTES: sorted(limit.routes)}
     journeys = (await trace_message(limit.control, bare))["journeys"]
     return {item["route"] for item in journeys}
-
-
-def covers_replay(limit: Limit, selection: Fields) -> bool:
-    """Whether a replay was limited to routes of the caller."""
-    routes = [selection["route"]] if selection.get("route") else selection.get(ONLY_ROUTES, [ALL_ROUTES])
-    return limit.covers(routes) and (ALL_ROUTES not in routes or limit.patterns == ALL_ROUTES)
-
-
-async def of_replay(limit: Limit, request: Fields) -> Collection[str] | None:
-    """The selection of a new replay; the name of a known one must be that of a replay within the routes."""
-    run = await limit.control.query(records.read_run, request["name"])
-    if run is not None and not covers_replay(limit, run.selection):
-        raise limit.refuse("every route of this replay")
-    return await of_selection(limit, request)
 
 
 async def of_change(limit: Limit, request: Fields) -> Collection[str]:

@@ -6,10 +6,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
-from esb.admin.access.named_routes import covers_replay, has_other_backlog, read_routes
+from esb.admin.access.named_routes import has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.store import dead_letter_queries, part_activity
-from esb.features.replay import records
 
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
@@ -176,11 +175,6 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
     ]
     rounds = _of_routes(limit, response["rounds"], "route")
     return {**_only(response, "deliveries", "messages"), "groups": groups, "rounds": rounds, "next": "esb status"}
-
-
-async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
-    own = {run.name for run in await limit.control.query(records.read_runs) if covers_replay(limit, run.selection)}
-    return {"replays": [item for item in response["replays"] if item["name"] in own]}
 
 
 async def in_config(limit: Limit, request: Fields, response: Fields) -> Fields:

@@ -1,4 +1,4 @@
-"""Endpoints for dead, parked and quarantined items, and for replays."""
+"""Endpoints for dead, parked and quarantined items."""
 
 from __future__ import annotations
 
@@ -18,8 +18,6 @@ from esb.admin.held.dead_letter_commands import (
     show_held,
     waive_rule,
 )
-from esb.features.replay.handlers import list_replays, preview_replay, show_replay, start_replay, stop_replay
-from esb.features.replay.send_again import send_message_again
 
 HELD_ENDPOINTS: Final = (
     Endpoint(
@@ -81,55 +79,6 @@ HELD_ENDPOINTS: Final = (
         scope=scopes.EDIT_MESSAGE,
         request=requests.FixRequest,
         payloads="always",
-    ),
-    Endpoint(
-        method="GET",
-        path="/held/{kind}/preview",
-        about="What a replay would send now; nothing is changed",
-        handler=preview_replay,
-        scope=scopes.SEE_SELECTION,
-        request=requests.PreviewRequest,
-        payloads="partly",
-    ),
-    Endpoint(
-        method="POST",
-        path="/replays",
-        about="Starts a replay at a rate, slowly at first; the same name starts it only once",
-        handler=start_replay,
-        scope=scopes.REPLAY_RUN,
-        request=requests.StartReplayRequest,
-    ),
-    Endpoint(
-        method="GET",
-        path="/replays",
-        about="The replays with their progress",
-        handler=list_replays,
-        scope=scopes.SEE_REPLAYS,
-    ),
-    Endpoint(
-        method="GET",
-        path="/replays/{name}",
-        about="The progress of one replay",
-        handler=show_replay,
-        scope=scopes.SEE_REPLAY,
-        request=requests.Named,
-    ),
-    Endpoint(
-        method="POST",
-        path="/replays/{name}/stop",
-        about="Stops a replay; what was sent is still delivered",
-        handler=stop_replay,
-        scope=scopes.REPLAY_RUN,
-        request=requests.StopReplayRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/send-again",
-        payloads="partly",
-        about="Sends one delivered delivery again, or plans one dropped message again; each id only once",
-        handler=send_message_again,
-        scope=scopes.REPLAY_MESSAGE,
-        request=requests.SendAgainRequest,
     ),
     Endpoint(
         method="POST",

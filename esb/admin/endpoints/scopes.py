@@ -25,12 +25,8 @@ SEE_MESSAGE: Final = RouteScope(("see",), named.of_message, own.in_message)
 SEE_EXPLANATION: Final = RouteScope(("see",), named.of_message, own.in_explanation)
 SEE_TRACE: Final = RouteScope(("see",), named.of_trace, own.in_trace)
 SEE_WAITING: Final = RouteScope(("see",), named.of_selection, own.in_waiting)
-SEE_REPLAYS: Final = RouteScope(("see",), keep=own.in_replays)
-SEE_REPLAY: Final = RouteScope(("see",), named.of_replay)
 
 REPLAY_SELECTION: Final = RouteScope(("replay",), named.of_selection)
-REPLAY_RUN: Final = RouteScope(("replay",), named.of_replay)
-REPLAY_MESSAGE: Final = RouteScope(("replay",), named.of_message)
 REPLAY_TARGET: Final = RouteScope(("replay",), named.of_own_backlog)
 
 EDIT_SELECTION: Final = RouteScope(("edit",), named.of_selection)

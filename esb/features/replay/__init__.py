@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.admin.endpoints import Endpoint
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
+
+
+@hook
+def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.replay.endpoints import REPLAY_ENDPOINTS
+
+    return REPLAY_ENDPOINTS
 
 
 @hook

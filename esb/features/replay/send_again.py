@@ -12,7 +12,6 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.dry_run.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
-from esb.admin.request_types import SendAgainRequest
 from esb.admin.serializers import WithNext
 from esb.admin.store import message_queries
 from esb.admin.store.replay import Output, Selected, resend_outputs
@@ -25,6 +24,7 @@ from esb.features.replay import records
 from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
 from esb.features.replay.job import open_planning, read_halts
 from esb.features.replay.records import is_unchanged
+from esb.features.replay.requests import SendAgainRequest
 from esb.features.replay.trials import is_sent
 
 _DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
