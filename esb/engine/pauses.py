@@ -120,8 +120,8 @@ class Pauses:
         """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire
         by its age."""
         policy = self._config.retry[lane.spec.retry]
-        probe = lane.flow.probe_interval(stored.reason, policy) if stored.until and stored.by == "bus" else None
-        lane.flow.stop(Pause(stored.reason, stored.until, probe, stored.by, since=since))
+        probe = lane.flow.probe_interval(stored.cause, policy) if stored.until and stored.by == "bus" else None
+        lane.flow.stop(Pause(stored.reason, stored.until, probe, stored.by, since=since, cause=stored.cause))
 
     def for_source(self, route: RouteSpec) -> PauseState:
         """The pause with which a source of this route starts."""
@@ -160,7 +160,8 @@ class Pauses:
         if before is None or state is None:
             return self.for_source(route)
         old_reason, new_reason = before.off or before.paused, route.off or route.paused
-        by_config = state.paused is not None and state.paused == old_reason
+        by_config = bool(before.off) or ("route", route.name) not in self._stored
+        by_config = by_config and state.paused == old_reason
         if old_reason == new_reason or (state.paused and not by_config):
             return state.paused, state.paused_until
         return new_reason, None
@@ -243,7 +244,9 @@ class Pauses:
         return any(state.paused for state in self._sources if state.route.name == name)
 
     def _pause_by_notice(self, notice: Notice) -> None:
-        self._store.set_pause(notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by)
+        self._store.set_pause(
+            notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by, cause=notice.cause
+        )
         if notice.scope == "route":
             self._set_route_pause(notice.name, notice.reason, notice.until)
             return

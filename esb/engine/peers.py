@@ -7,6 +7,8 @@ from typing import Literal
 
 from msgspec import Struct
 
+from esb.message.causes import Cause, received_cause
+
 MAX_BODY_BYTES = 8 << 20
 """Largest content of a request or a reply. RabbitMQ 4 refuses messages over 16 MiB."""
 WORK_TIMEOUT_S = 35.0
@@ -27,6 +29,12 @@ class Notice(Struct, frozen=True, array_like=True):
     reason: str = ""
     until: float | None = None
     by: str = ""
+    stated_cause: str | None = None
+
+    @property
+    def cause(self) -> Cause:
+        """The cause of a pause. An older node states none, also when it passes on the notice of a newer one."""
+        return received_cause(self.stated_cause, "pause", self.by, self.reason)
 
     @property
     def automatic(self) -> bool:

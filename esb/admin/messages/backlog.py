@@ -192,7 +192,7 @@ class Backlog:
             by = pause.by if pause.by in ("bus", "table", "restore", BY_OPENING_HOURS) else "person"
             kind = "probed" if by == "bus" and pause.until is not None else by
             since = None if action is None or by == "table" else action.at
-            return Halt(kind, pause.reason, since, pause.until, stopped=bus is None)
+            return Halt(kind, pause.reason, since, pause.until, stopped=bus is None, cause=pause.cause)
         if bus is None:
             return Halt("stopped", "")
         health = bus.services.healths.get(f"target.{name}")

@@ -11,10 +11,10 @@ from esb.admin.messages.next_steps import delivery_next_step
 from esb.admin.serializers import format_time, to_text
 from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
-from esb.engine.delivery.flow_control import is_rejection_pause
 from esb.engine.store.journeys import AttemptRow, DeliveryRow
 from esb.engine.store.outbox.handed_over import KEY_PENDING, MAX_FRAME_BYTES
 from esb.engine.store.records import is_slip
+from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
 
@@ -59,7 +59,7 @@ class WaitReason(Struct, frozen=True):
 
 
 class Halt(Struct, frozen=True):
-    """The reason why a target accepts nothing now. `kind` is the cause, a key of `_HALTS`. With `stopped` the bus is
+    """The reason why a target accepts nothing now. `kind` is a key of `_HALTS`. With `stopped` the bus is
     not running and must be started first."""
 
     kind: str
@@ -67,6 +67,7 @@ class Halt(Struct, frozen=True):
     since: float | None = None
     until: float | None = None
     stopped: bool = False
+    cause: Cause = ""
 
 
 _RESUME = "esb resume target {name}"
@@ -143,7 +144,7 @@ _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
 
 def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     """The wait reason of something that was accepted at this time, while its target is halted."""
-    kind = "rejected" if halt.kind == "bus" and is_rejection_pause(halt.reason) else halt.kind
+    kind = "rejected" if halt.cause == "rejections" else halt.kind
     why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[kind])
     since = accepted if halt.since is None else halt.since
     if halt.stopped:

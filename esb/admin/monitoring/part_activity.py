@@ -17,7 +17,6 @@ from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.request_types import ActivityRequest, LastAnswerRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, part_activity
-from esb.config.policies.circuit_breaker import OPEN_REASON
 from esb.engine.delivery.lane import Lane
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
@@ -138,4 +137,4 @@ async def _target_activity(control: ControlBus, name: str, activity: Activity) -
 def _is_circuit_open(lane: Lane) -> bool:
     """Whether the default circuit breaker, or the one of `open_after`, is open."""
     pause = lane.flow.pause
-    return lane.outcomes.outage.is_open or (pause is not None and pause.reason.startswith(OPEN_REASON))
+    return lane.outcomes.outage.is_open or (pause is not None and pause.cause == "circuit-open")

@@ -12,8 +12,6 @@ from esb.plugin.option_types import Duration
 
 MAX_FAILURES: Final = 10_000
 """The highest count that a rule may have: each failure is kept in memory."""
-OPEN_REASON: Final = "circuit open after "
-"""The reason of a pause by a circuit breaker begins with this."""
 _WITHIN: Final = re.compile(r"(\d+) failures in (\S+)")
 _HINT: Final = 'write 5 for 5 failures in a row, or "10 failures in 1m", or "never"'
 

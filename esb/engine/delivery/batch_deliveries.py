@@ -18,12 +18,12 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch, Result
 from esb.engine.delivery.lane_context import DeliveryQueue
-from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter
+from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter, RefusedInBatch
 from esb.engine.delivery.sender import Sender
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.records import AttemptRecord, Settlement
 from esb.engine.store.store import Store
-from esb.errors import ExpressionError, Rejected
+from esb.errors import ExpressionError
 from esb.features.counters.numbering import Numberer
 from esb.message.diff import TreeReader
 from esb.message.message import Delivery
@@ -51,17 +51,17 @@ class BatchResults:
         variables: Mapping[str, Any] = (
             {} if reply is None else {"status": reply.status, "reply": self._read(reply.body, reply.media_type)}
         )
-        return [_result(self._each, {**variables, "i": index}, accepted, note) for index in range(len(batch.rows))]
+        return [_result(self._each, {**variables, "i": at}, accepted, note, batch.id) for at in range(len(batch.rows))]
 
 
-def _result(each: Program, variables: Mapping[str, Any], accepted: Receipt, note: str) -> Result:
+def _result(each: Program, variables: Mapping[str, Any], accepted: Receipt, note: str, batch: str) -> Result:
     try:
         reason = "" if each.evaluate(variables) is True else "`each` is false"
     except ExpressionError as error:
         reason = f"`each` cannot be decided: {error}"
     if not reason:
         return accepted
-    return Rejected(f"{reason} for place {variables['i']} of {note}", code=delivery_batches.REFUSED_IN_BATCH)
+    return RefusedInBatch(f"{reason} for place {variables['i']} of {note}", batch)
 
 
 class BatchDeliveries:

@@ -26,6 +26,10 @@ class NeedsAttention(Exception):
     """The delivery is parked without an attempt. The text has the reason."""
 
 
+class ValueMissing(NeedsAttention):
+    """The target's options need a value that the delivery lacks. Nothing was sent."""
+
+
 def compile_templates(
     spec: TargetSpec, compile_template: Callable[[str], TemplateProgram]
 ) -> dict[str, tuple[TemplateProgram, str | None]]:
@@ -111,7 +115,7 @@ class DeliveryBuilder:
             try:
                 values[path] = fill_template(program, quote, row.values)
             except KeyError as error:
-                raise NeedsAttention(
+                raise ValueMissing(
                     f"no-value: {path} asks for {{{error.args[0]}}}, which this message was not planned with"
                 ) from error
         return values

@@ -10,11 +10,13 @@ from datetime import UTC, tzinfo
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.clock import Clock, sleep_or_event
 from esb.config.model import TargetSpec
-from esb.config.policies.circuit_breaker import OPEN_REASON, CircuitBreaker
+from esb.config.policies.circuit_breaker import CircuitBreaker
 from esb.config.policies.retry import Failure, RetryPolicy
+from esb.message.causes import Cause
 
 log = logging.getLogger("esb.delivery")
 
@@ -33,9 +35,6 @@ BY_TIME = "time"
 BY_OPENING_HOURS = "window"
 """The actor of a pause outside the opening hours."""
 
-_REJECTED_REASON = "messages rejected in a row"
-"""Follows the count in the reason of a pause by `in_a_row`. Stored pauses have these words."""
-
 MAX_PAUSES = 100
 """Remembered pauses of a target. Their time does not count towards the age of a delivery."""
 
@@ -47,7 +46,9 @@ Spans = Sequence[tuple[float, float]]
 class PauseStore(Protocol):
     """Saves pauses for the next start. In a group it also sends them to the other members."""
 
-    def set_pause(self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "") -> object: ...
+    def set_pause(
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
+    ) -> object: ...
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> object: ...
 
@@ -61,6 +62,7 @@ class Pause(Struct, frozen=True):
     probe: float | None = None
     by: str = "bus"
     since: float | None = None
+    cause: Cause = ""
 
 
 class FlowControl:
@@ -104,9 +106,9 @@ class FlowControl:
                     self._end_expired_pause()
                     continue
                 if (opens := self._closed_until()) is not None:
-                    self.pause = Pause(pause.reason, opens, pause.probe, pause.by)
+                    self.pause = replace(pause, until=opens)
                     continue
-                self.pause = Pause(pause.reason, self._clock.now() + pause.probe, pause.probe, pause.by)
+                self.pause = replace(pause, until=self._clock.now() + pause.probe)
                 self._probe_ready = True
                 return
             await sleep_or_event(self._clock, (pause.until or 0) - self._clock.now(), self._resumed)
@@ -146,7 +148,7 @@ class FlowControl:
             return pause is None
         if self._closed_until() is not None:
             return False
-        self.pause = Pause(pause.reason, now + pause.probe, pause.probe, pause.by)
+        self.pause = replace(pause, until=now + pause.probe)
         return True
 
     @property
@@ -177,16 +179,16 @@ class FlowControl:
         if self.pause is None:
             self._resumed.set()
 
-    def probe_interval(self, reason: str, policy: RetryPolicy) -> float:
-        """The seconds between two probes for a pause with this reason."""
-        own = self._own_probe_interval if reason.startswith(OPEN_REASON) else None
+    def probe_interval(self, cause: Cause, policy: RetryPolicy) -> float:
+        """The seconds between two probes for a pause with this cause."""
+        own = self._own_probe_interval if cause == "circuit-open" else None
         return float(policy.auth.probe if own is None else own)
 
     @property
     def next_probe(self) -> float | None:
         """The time of the next probe while the circuit breaker is open, else None."""
         pause = self.pause
-        return pause.until if pause is not None and pause.probe and pause.reason.startswith(OPEN_REASON) else None
+        return pause.until if pause is not None and pause.probe and pause.cause == "circuit-open" else None
 
     def apply_opening_hours(self) -> float | None:
         """Pauses the target outside its opening hours, also when an operator has resumed it. Returns the seconds until
@@ -217,7 +219,7 @@ class FlowControl:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # the new lane may have other opening hours
         elif pause is not None:
             until = pause.until if pause.probe is None else self._clock.now()
-            self.pause = Pause(pause.reason, until, pause.probe, pause.by)
+            self.pause = replace(pause, until=until)
 
     def release_waiters(self) -> None:
         """Ends all waits, because another lane has replaced this one."""
@@ -280,8 +282,8 @@ class FlowControl:
             self._rejected_in_a_row += 1
             limit = policy.permanent.in_a_row
             if limit is not None and self._rejected_in_a_row >= limit:
-                reason = f"{limit} {_REJECTED_REASON}"
-                self._pause_and_store(f"{reason}: {failure.text[:200]}", reason, None)
+                reason = f"{limit} messages rejected in a row"
+                self._pause_and_store(f"{reason}: {failure.text[:200]}", reason, None, "rejections")
         elif failure.kind in ("transient", "unknown"):
             self._failed_in_a_row += 1
             self._last_failure = f"{failure.code} {failure.text[:200]}"
@@ -291,26 +293,22 @@ class FlowControl:
                     "target %s fails: %s; its deliveries wait and are retried",
                     self._name,
                     self._last_failure,
-                    extra={"event": "target.failing", "code": self._last_failure.partition(" ")[0]},
+                    extra={"event": "target.failing", "code": failure.code},
                 )
             if self._circuit.record_failure(self._clock.now()):
-                reason = f"{OPEN_REASON}{self._breaker_rule}: {failure.text[:200]}"
-                self._pause_and_store(reason, str(self._breaker_rule), self.probe_interval(reason, policy))
+                reason = f"circuit open after {self._breaker_rule}: {failure.text[:200]}"
+                probe = self.probe_interval("circuit-open", policy)
+                self._pause_and_store(reason, str(self._breaker_rule), probe, "circuit-open")
 
-    def _pause_and_store(self, reason: str, summary: str, probe: float | None) -> None:
+    def _pause_and_store(self, reason: str, summary: str, probe: float | None, cause: Cause = "") -> None:
         """Pauses the target, and saves the pause for the next start."""
         if self.pause is not None:
             return
         log.error("target %s: %s: paused", self._name, summary, extra={"event": "target.paused"})
-        pause = Pause(reason, None if probe is None else self._clock.now() + probe, probe)
+        pause = Pause(reason, None if probe is None else self._clock.now() + probe, probe, cause=cause)
         self.stop(pause)
-        self._pause_store.set_pause("target", self._name, reason=reason, until=pause.until, by=pause.by)
+        self._pause_store.set_pause("target", self._name, reason=reason, until=pause.until, by=pause.by, cause=cause)
         self._health(f"target.{self._name}", "down", reason)
-
-
-def is_rejection_pause(reason: str) -> bool:
-    """Whether the bus has paused a target with this reason because it rejected `in_a_row` messages."""
-    return reason.partition(" ")[2].startswith(_REJECTED_REASON)
 
 
 def intersection(some: Spans, others: Spans) -> Spans:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
-from esb.engine.delivery.delivery_builder import NeedsAttention
+from esb.engine.delivery.delivery_builder import NeedsAttention, ValueMissing
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.hidden_values import may_repeat_values, with_deliveries, without_origin
@@ -47,9 +47,6 @@ WRITE_RETRY_S = 1.0
 
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 
-_NOT_SENT = ("no-value", "damaged body")
-"""The reasons for parking a delivery before its target has got anything."""
-
 _UNCOUNTED = NullCounters()
 
 _outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
@@ -66,6 +63,14 @@ class BatchFailure(Struct, frozen=True):
     mask: Mask | None = None
     leaves_batch: bool = False
     keeps_evidence: bool = True
+
+
+class RefusedInBatch(Rejected):
+    """The target has taken a batch without this delivery. The delivery leaves the batch, and its attempt names it."""
+
+    def __init__(self, message: str, batch: str) -> None:
+        super().__init__(message, code="D641")
+        self.batch = batch
 
 
 ALONE = BatchFailure()
@@ -263,7 +268,7 @@ class OutcomeWriter:
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
         """Decides the consequence of a failure, and stores the attempt with its outcome."""
         if isinstance(error, (NeedsAttention, BodyDamaged)):
-            self._park(row, str(error))
+            self._park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
         if isinstance(error, NotAttempted):
             self._postpone(row, error)
@@ -287,6 +292,7 @@ class OutcomeWriter:
             place=f"target.{row.target}",
             params=_evidence(error, evidence, mask),
             ms=(now - started) * 1000,
+            batch=error.batch if isinstance(error, RefusedInBatch) else "",
         )
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
         history = History(batch.id or row.id, row.attempts + 1, age)
@@ -327,9 +333,13 @@ class OutcomeWriter:
         """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
         now, policy = self._context.clock.now(), self._settings.policy_of(row).transient
         wait = min(max(float(policy.first), now - (row.since or row.accepted_at)), float(policy.cap))
-        self.settle(Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error)))
+        self.settle(
+            Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error), cause=error.cause)
+        )
 
-    def _park(self, row: StoredDelivery, reason: str, attempt: AttemptRecord | None = None) -> None:
+    def _park(
+        self, row: StoredDelivery, reason: str, attempt: AttemptRecord | None = None, *, maybe_sent: bool = True
+    ) -> None:
         """Leaves the delivery to an operator."""
         self._counters(row).ended(row.route, row.target, "parked")
         log.warning(
@@ -340,7 +350,7 @@ class OutcomeWriter:
             extra=about_delivery(row, "delivery.parked"),
         )
         outcome = Settlement(
-            delivery=row, state="parked", reason=reason, counts=False, maybe_sent=not reason.startswith(_NOT_SENT),
+            delivery=row, state="parked", reason=reason, counts=False, maybe_sent=maybe_sent,
             when_stuck=self._settings.spec.when_stuck, attempt=attempt,
         )  # fmt: skip
         self.settle(outcome)

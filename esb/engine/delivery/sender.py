@@ -12,12 +12,15 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
 from esb.features.counters.numbering import Numberer
+from esb.message.causes import Cause
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt
 
 
 class NotAttempted(Unavailable):
     """No target was available. The delivery waits, and this counts as no attempt."""
+
+    cause: Cause = ""
 
 
 class Sender(Protocol):

@@ -386,6 +386,7 @@ class StoredPause(Struct, frozen=True):
     reason: str
     until: float | None
     by: str
+    cause: Cause = ""
 
 
 class SettlementResult(Struct, frozen=True, kw_only=True):

@@ -29,7 +29,7 @@ _LASTING = re.compile("ext[234]|xfs|btrfs|zfs|f2fs|tmpfs")
 _COPY, _BUS = "copy", "bus"
 _MARK = "INSERT OR IGNORE INTO pause (scope, name, reason, by) VALUES (?, '', ?, ?)"
 _HOLD = """INSERT INTO pause (scope, name, reason, by) VALUES (?, ?, ?, ?) ON CONFLICT (scope, name) DO UPDATE SET
-reason = excluded.reason, until = NULL, by = excluded.by WHERE until IS NOT NULL"""
+reason = excluded.reason, cause = '', until = NULL, by = excluded.by WHERE until IS NOT NULL"""
 
 
 class CopyMark(Struct, frozen=True):

@@ -60,6 +60,7 @@ from esb.engine.store.writer import Writer, unstorable_error
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
 from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.rotation import Rotation
+from esb.message.causes import Cause
 from esb.message.cipher import Cipher
 from esb.plugin.remote_steps import requested_route
 
@@ -566,14 +567,14 @@ class Store:
         return await self._readers.read(engine_queries.pauses)
 
     def set_pause(
-        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = ""
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
     ) -> asyncio.Future[None]:
         """Queues a pause that outlives a restart."""
 
         def write(transaction: Transaction) -> None:
             transaction.db.execute(
-                "INSERT OR REPLACE INTO pause (scope, name, reason, until, by) VALUES (?, ?, ?, ?, ?)",
-                (scope, name, reason, until, by),
+                "INSERT OR REPLACE INTO pause (scope, name, reason, until, by, cause) VALUES (?, ?, ?, ?, ?, ?)",
+                (scope, name, reason, until, by, cause),
             )
             log_action(transaction, OperatorAction(what="pause", actor=by, why=reason), f"{scope} {name}")
 

@@ -19,8 +19,6 @@ from esb.engine.store.sqlite import cursor_table
 MAX_NUMBER: Final = 999_999_999
 """The number after which a counter begins again at 1."""
 MAX_NAME_CHARS: Final = 200
-WAITING_CODE: Final = "D800"
-"""The code with which the reason of a delivery begins while it waits for the counters."""
 TICKET_LIFETIME_S: Final = 90 * 86400.0
 FAILED_LIFETIME_S: Final = 400 * 86400.0
 """The lifetime after a failed attempt: a dead letter may be released much later."""
@@ -30,8 +28,8 @@ _SAVE_TICKET = """INSERT INTO counted (ticket, numbers, expires) VALUES (?, ?, ?
 ON CONFLICT DO UPDATE SET numbers = excluded.numbers, expires = max(expires, excluded.expires)"""
 _RAISE = """INSERT INTO counter (name, last, at) VALUES (?, ?, ?)
 ON CONFLICT DO UPDATE SET last = excluded.last, at = excluded.at WHERE excluded.last > last"""
-_RETRY = f"""UPDATE delivery INDEXED BY delivery_due SET due = :now
-WHERE state = 'due' AND due IS NOT NULL AND due > :now AND {opened("error")} LIKE :reason RETURNING target"""
+_RETRY = """UPDATE delivery INDEXED BY delivery_due SET due = :now
+WHERE state = 'due' AND due IS NOT NULL AND due > :now AND cause = 'unnumbered' RETURNING target"""
 _decode = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
 
 
@@ -72,7 +70,7 @@ def confirm_all(transaction: Transaction) -> None:
 
 def retry_waiting(transaction: Transaction) -> set[str]:
     """Makes the deliveries due that were put off because of the counters; returns their targets."""
-    rows = transaction.db.execute(_RETRY, {"now": transaction.now, "reason": f"{WAITING_CODE} %"})
+    rows = transaction.db.execute(_RETRY, {"now": transaction.now})
     return {target for (target,) in rows}
 
 

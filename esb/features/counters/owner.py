@@ -21,13 +21,22 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.engine.store.store import Store
 from esb.errors import EsbError
-from esb.features.counters.numbers import WAITING_CODE
 from esb.features.counters.requests import CounterReply, CounterRequest, Failed, serve
 from esb.features.workers.worker_group import WorkerGroup
 
 REQUEST_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 2.0
 """Seconds between two requests without effect to an absent owner."""
+
+
+class Unnumbered(NotAttempted):
+    """The delivery waits for the counters."""
+
+    code = "D800"
+    cause = "unnumbered"
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"{self.code} {reason}")
 
 
 class CounterOwner(Protocol):
@@ -115,12 +124,12 @@ class CounterClient:
             reason = str(error) or "their owner does not respond"
             self._is_away.set()
             self._health("counters", "degraded", f"deliveries wait for them: {reason}")
-            raise NotAttempted(f"{WAITING_CODE} the counters are not available: {reason}", code=WAITING_CODE) from error
+            raise Unnumbered(f"the counters are not available: {reason}") from error
         if self._is_away.is_set():
             self._is_away.clear()
             self._health("counters", "up", "")
         if reply.refusal:
-            raise NotAttempted(f"{WAITING_CODE} {reply.refusal}", code=WAITING_CODE)
+            raise Unnumbered(reply.refusal)
         return reply
 
 

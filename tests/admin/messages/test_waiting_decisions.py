@@ -75,7 +75,8 @@ def test_each_kind_of_wait_has_its_explanation(
 
 DOES = {
     "a probe": (row(), Halt("probed", "login refused", until=NOW + 9), "resumes it by itself", "esb probe erp"),
-    "rejected": (row(), Halt("bus", "20 messages rejected in a row"), "are rejected too", "esb dead list --target erp"),
+    "rejected": (row(), Halt("bus", "20 messages rejected in a row", cause="rejections"), "are rejected too",
+                 "esb dead list --target erp"),
     "no probe": (row(), Halt("bus", "its plugin has a fault"), "esb does not resume it by itself", "esb resume target erp"),
     "a stopped bus": (
         row(), Halt("person", "by hand", stopped=True), "esb run; then esb resume target erp", "esb run"

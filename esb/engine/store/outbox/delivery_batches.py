@@ -12,9 +12,8 @@ import msgspec
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 
-BATCH_NOTE = re.compile(r"\d{1,4} in batch ([^\s:]+)")
-"""The words in front of the response to a batch, in the note or the reason of a member."""
-REFUSED_IN_BATCH = "D641"
+BATCH_NOTE = re.compile(r"\d{1,4} in batch [0-9a-f]{32}\.[^\s:]+")
+"""The words in front of the response to a batch, in the note or the reason of a member. Masks cut the text there."""
 
 _SAVE_BATCH = "UPDATE delivery SET batch = ? WHERE id IN (SELECT value FROM json_each(?))"
 _BATCHES = "SELECT id, batch FROM delivery WHERE id IN (SELECT value FROM json_each(?)) AND batch <> ''"

@@ -228,7 +228,8 @@ def definition(db: sqlite3.Connection, name: str) -> bytes | None:
 
 def pauses(db: sqlite3.Connection) -> list[StoredPause]:
     """The pauses that are in force, with their reasons."""
-    return [StoredPause(*row) for row in db.execute("SELECT scope, name, reason, until, by FROM pause ORDER BY 1, 2")]
+    query = "SELECT scope, name, reason, until, by, f.cause FROM pause JOIN pause_facts f USING (scope, name)"
+    return [StoredPause(*row) for row in db.execute(f"{query} ORDER BY 1, 2")]
 
 
 def waiting_by_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:

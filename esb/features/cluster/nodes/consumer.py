@@ -313,7 +313,7 @@ class DeliveryConsumer:
         if row.crashes >= MAX_CRASHES:
             reason = f"poison: the process died {MAX_CRASHES} times during the delivery"
             self._settle_until_written(
-                Settlement(delivery=row, state="parked", reason=reason, counts=False, maybe_sent=True)
+                Settlement(delivery=row, state="parked", reason=reason, cause="poison", counts=False, maybe_sent=True)
             )
         else:
             self._ready.add(row)
@@ -355,6 +355,7 @@ class DeliveryConsumer:
             state=item.state,
             after=0.0 if item.due is None else max(0.0, item.due - self._clock.now()),
             reason=item.reason,
+            stated_cause=item.cause,
             counts=item.counts,
             maybe_sent=item.maybe_sent,
             note=item.note,
@@ -376,6 +377,7 @@ class DeliveryConsumer:
             state=receipt.state,
             due=self._clock.now() + receipt.after if receipt.state == "due" else None,
             reason=receipt.reason,
+            cause=receipt.cause,
             counts=receipt.counts,
             maybe_sent=receipt.maybe_sent,
             note=receipt.note,

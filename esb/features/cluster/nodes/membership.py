@@ -23,6 +23,7 @@ from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
+from esb.message.causes import Cause
 
 log = logging.getLogger("esb.cluster")
 
@@ -251,12 +252,12 @@ class Membership:
         self._save()
 
     def set_pause(
-        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = ""
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
     ) -> asyncio.Future[None]:
         """Stores a pause and broadcasts it."""
         if scope in ("target", "route"):
-            self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by))
-        return self._store.set_pause(scope, name, reason=reason, until=until, by=by)
+            self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by, cause))
+        return self._store.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
         """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""

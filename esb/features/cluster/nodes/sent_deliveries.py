@@ -8,8 +8,6 @@ import itertools
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 
-from msgspec.structs import replace
-
 from esb.clock import Clock
 from esb.config.model import ReplySpec, TargetSpec
 from esb.engine.delivery.outbox_relay import PrefetchWindow
@@ -146,7 +144,8 @@ class SentDeliveries:
             state=receipt.state,
             due=self._clock.now() + receipt.after if receipt.state == "due" else None,
             reason=receipt.reason,
-            attempt=receipt.attempt if receipt.attempt is None else replace(receipt.attempt, node=by),
+            cause=receipt.cause,
+            attempt=receipt.attempt_at(by),
             counts=receipt.counts,
             maybe_sent=receipt.maybe_sent,
             note=MAYBE_SENT_NOTE if receipt.state == "due" and receipt.maybe_sent else receipt.note,

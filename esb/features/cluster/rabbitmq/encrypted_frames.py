@@ -150,5 +150,5 @@ def _receipt_outline(item: DeliveryReceipt) -> DeliveryReceipt:
     return DeliveryReceipt(
         row=item.row, uid=item.uid, attempts=item.attempts, state=item.state, after=item.after,
         reason=item.reason and UNREADABLE_REASON, counts=item.counts, maybe_sent=item.maybe_sent, decides=item.decides,
-        since=item.since, leaves_batch=item.leaves_batch, due=item.due,
+        since=item.since, leaves_batch=item.leaves_batch, due=item.due, stated_cause=item.stated_cause,
     )  # fmt: skip

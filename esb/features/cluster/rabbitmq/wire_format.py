@@ -12,9 +12,11 @@ from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.engine.store.records import AttemptRecord, DeliveryState, MessageOrigin, ShadowAnswer, StoredDelivery
 from esb.errors import DecodeError
+from esb.message.causes import Cause, derive_facts, received_cause
 
 VERSION = 1
 DELIVERIES = "application/vnd.esb.deliveries+msgpack"
@@ -90,6 +92,19 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     """Identifies which of several sendings without an attempt this was; 0 when unknown."""
     sent: bytes | None = None
     response: bytes | None = None
+    stated_cause: str | None = None
+    """None from an older node, whose facts are only in its texts."""
+
+    @property
+    def cause(self) -> Cause:
+        return received_cause(self.stated_cause, "delivery", self.state, self.reason)
+
+    def attempt_at(self, node: str) -> AttemptRecord | None:
+        """The failed attempt, as the origin node stores it."""
+        attempt = self.attempt
+        if attempt is not None and self.stated_cause is None:
+            attempt = replace(attempt, batch=derive_facts("attempt", attempt.code, attempt.params.get("text", "")).link)
+        return None if attempt is None else replace(attempt, node=node)
 
 
 class ReceiptFrame(Struct, frozen=True, array_like=True):

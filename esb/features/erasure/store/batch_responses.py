@@ -9,15 +9,15 @@ from typing import Final
 
 import msgspec
 
-from esb.engine.store.outbox.delivery_batches import BATCH_NOTE, REFUSED_IN_BATCH
-from esb.engine.store.outbox.rows import fingerprint, unpack_values
+from esb.engine.store.outbox.delivery_batches import BATCH_NOTE
+from esb.engine.store.outbox.rows import fingerprint
 from esb.features.erasure.store.subject import ERASED, Subject
 
 _IN: Final = "(SELECT value FROM json_each(?))"
 _BATCHES: Final = f"SELECT batch FROM delivery WHERE batch <> '' AND message IN {_IN}"
 _MEMBERS: Final = f"SELECT id, message FROM delivery WHERE batch <> '' AND batch IN {_IN}"
 _REFUSED: Final = (
-    "SELECT d.id, d.message, a.params FROM attempt a JOIN delivery d ON d.id = a.delivery WHERE a.code = ?"
+    "SELECT d.id, d.message, a.batch FROM attempt a JOIN delivery d ON d.id = a.delivery WHERE a.batch <> ''"
 )
 _TEXTS: Final = "SELECT m.route, d.error, d.note FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
 
@@ -39,7 +39,7 @@ def erase_responses(
             on_hold += 1
             continue
         db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
-        db.execute("UPDATE attempt SET params = NULL WHERE delivery = ?", (row,))
+        db.execute("UPDATE attempt SET params = NULL, batch = '' WHERE delivery = ?", (row,))
         reason = f"its batch failed; the reason is {ERASED}" if subject.is_in(error) else without_response(error)
         if reason != error:
             query = "UPDATE delivery SET error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?2) WHERE id = ?3"
@@ -53,11 +53,10 @@ def _find_other_members(db: sqlite3.Connection, erased: set[int]) -> set[tuple[i
     """Delivery and message of each. A member that `each` has refused has left its batch, which its attempt names."""
     batches = {name for (name,) in db.execute(_BATCHES, (msgspec.json.encode(erased).decode(),))}
     refused: defaultdict[str, set[tuple[int, int]]] = defaultdict(set)
-    for row, message, params in db.execute(_REFUSED, (REFUSED_IN_BATCH,)):
-        if found := BATCH_NOTE.search(unpack_values(params).get("text", "")):
-            refused[found[1]].add((row, message))
-            if message in erased:
-                batches.add(found[1])
+    for row, message, batch in db.execute(_REFUSED):
+        refused[batch].add((row, message))
+        if message in erased:
+            batches.add(batch)
     members = set(db.execute(_MEMBERS, (msgspec.json.encode(batches).decode(),)))
     members.update(*(refused[name] for name in batches))
     return {(row, message) for row, message in members if message not in erased}

@@ -34,12 +34,12 @@ _UNENDED: Final = (*WAITING_STATES, "dead")
 _DELIVERIES = f"""SELECT d.id, d.target, d.state, d.size, d.line, d.order_key, m.accepted_at,
 d.attempts > 0 OR d.maybe_sent FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE m.id IN {_IN}"""
 _DROP = f"""UPDATE delivery SET state = 'dropped', due = NULL, error = '{ERASED}', fingerprint = NULL, line = NULL,
-ended_at = ? WHERE id = ?"""
+cause = '', ended_at = ? WHERE id = ?"""
 _BLANK_DELIVERIES = f"""UPDATE delivery SET params = NULL, order_key = NULL, fingerprint = NULL, batch = '',
-error = iif(error = '', '', '{ERASED}'), note = '' WHERE message IN {_IN}"""
+error = iif(error = '', '', '{ERASED}'), cause = '', note = '' WHERE message IN {_IN}"""
 _BLANK_MESSAGE = f"""UPDATE message SET state = ?, reason = ?, closed_at = coalesce(closed_at, ?), stage = '', open = 0,
-fingerprint = NULL, headers = NULL, source = NULL, keys = NULL, trace = NULL, caller = iif({IS_PROBE}, caller, '')
-WHERE id = ?"""
+fingerprint = NULL, headers = NULL, source = NULL, keys = NULL, trace = NULL, caller = iif({IS_PROBE}, caller, ''),
+cause = 'erased', gathered_into = '' WHERE id = ?"""
 _WAITS = """SELECT body IS NOT NULL, open > 0 OR EXISTS (SELECT 1 FROM message WHERE parent = m.id AND stage <> ''),
 EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
 _BEHIND = """SELECT s.pattern FROM event e JOIN subscription s ON s.live = 1 AND s.position < e.seq
@@ -293,8 +293,8 @@ def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
         ordering.wake_head(transaction, target, key)
     db.execute(_BLANK_DELIVERIES, given)
     mark_maybe_sent(transaction, forwarded)
-    query = f"UPDATE attempt SET params = NULL WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN})"
-    db.execute(query, given)
+    deliveries = f"SELECT id FROM delivery WHERE message IN {_IN}"
+    db.execute(f"UPDATE attempt SET params = NULL, batch = '' WHERE delivery IN ({deliveries})", given)
 
 
 def _end_message(transaction: Transaction, member: Member) -> None:

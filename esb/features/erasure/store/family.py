@@ -6,7 +6,6 @@ when it may have other people's data too: the file of which a part has the key, 
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -22,14 +21,14 @@ from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import StoreError
-from esb.features.erasure.store.subject import ERASED, Subject
+from esb.features.erasure.store.subject import Subject
 from esb.message.value_rules import usual_spellings
 
-_GATHERED_INTO: Final = re.compile(r"gathered into (\S+)$")
 MAX_SEARCHED_BYTES: Final = 64_000_000
 """A larger body without the key is not searched for the value."""
 
-_MEMBER = "SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, m.reason, m.body FROM message m"
+_MEMBER = """SELECT m.id, m.uid, m.made, m.route, m.state, m.parent, m.keys, f.gathered_into, f.cause
+FROM message m LEFT JOIN message_facts f ON f.id = m.id"""
 _CONTENT = f"""SELECT m.headers, m.source, {body_table.content()}, b.size FROM message m
 LEFT JOIN body b ON b.id IN (m.body, m.edited) WHERE m.id = ?"""
 _WITHOUT_KEYS = f"""{_MEMBER} WHERE (m.state IN {(*HELD_STATES, "dropped")} OR m.stage <> '')
@@ -67,7 +66,7 @@ class Member(NamedTuple):
     state: str
     parent: int | None
     values: frozenset[str] | None
-    reason: str
+    gathered_into: str
     is_erased: bool
 
 
@@ -159,8 +158,8 @@ class FamilySearch:
         shared.pop(member.row, None)
         (own if is_own else shared)[member.row] = member
         self._downward.append(member)
-        if is_own and (group := _group_of(member)):
-            self._own_members[group] += 1
+        if is_own and member.gathered_into:
+            self._own_members[member.gathered_into] += 1
 
     def _add_with_origins(self, member: Member, *, is_own: bool) -> None:
         self._add(member, is_own=is_own)
@@ -206,7 +205,7 @@ class FamilySearch:
         if has_known_parts:  # its message has the reason of a part that failed
             for made in filter(self._names_value, self._select(_GATHERED_PARTS, member.row)):
                 self._add(made, is_own=False)
-        for made in self._read("WHERE m.uid = ?", group) if (group := _group_of(member)) else ():
+        for made in self._read("WHERE m.uid = ?", member.gathered_into) if member.gathered_into else ():
             count = self._source_of(made.row).get("gathered", {}).get("count")
             self._add(made, is_own=self._own_members[made.uid] == count)
         if member.made == "event":
@@ -266,7 +265,7 @@ class FamilySearch:
         """The members of each group, by the uid of its message."""
         groups: defaultdict[str, list[Member]] = defaultdict(list)
         for member in self._select(f"{_MEMBER} WHERE m.state = 'gathered'"):
-            groups[_group_of(member)].append(member)
+            groups[member.gathered_into].append(member)
         return groups
 
     @cached_property
@@ -282,18 +281,11 @@ class FamilySearch:
         return list(self._select(f"{_MEMBER} {condition}", value))
 
     def _select(self, query: str, *values: object) -> Iterator[Member]:
-        for row, uid, made, route, state, parent, keys, reason, body in self._db.execute(query, values):
+        for row, uid, made, route, state, parent, keys, gathered_into, cause in self._db.execute(query, values):
             found = unpack_keys(keys).get(self._subject.name)
-            is_erased = reason == ERASED and keys is None and body is None  # a case may drop with this reason too
-            yield Member(row, uid, made, route, state, parent, _as_set(found), reason, is_erased)
+            yield Member(row, uid, made, route, state, parent, _as_set(found), gathered_into, cause == "erased")
 
 
 def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:
     """An empty value names nobody."""
     return frozenset(filter(None, [value] if isinstance(value, str) else value or ())) or None
-
-
-def _group_of(member: Member) -> str:
-    """The uid of the message into which this one is gathered; "" for none."""
-    found = _GATHERED_INTO.search(member.reason) if member.state == "gathered" else None
-    return "" if found is None else found[1]
