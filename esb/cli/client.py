@@ -9,10 +9,10 @@ import ssl
 import time
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
@@ -20,7 +20,7 @@ from esb.admin.api.addresses import (
     Address,
     admin_addresses,
     format_address,
-    short_socket_path,
+    send_request,
 )
 from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
@@ -255,21 +255,15 @@ async def _request(
     import aiohttp
 
     filled_path, fields = _fill_path(path, request)
-    url = f"{'https' if tls else 'http'}://{'esb' if isinstance(address, Path) else address}{filled_path}"
-    content: dict[str, Any] = (
-        {"json": _select_fields(path, fields)} if method == "POST" else {"params": _query_pairs(fields)}
-    )
+    body = json.dumps(_select_fields(path, fields)).encode() if method == "POST" else b""
+    if method == "GET" and fields:
+        filled_path += f"?{urlencode(_query_pairs(fields))}"
     headers = {} if login is None else {"Authorization": login}
     headers[ACTOR_HEADER] = quote(os.fsencode(current_user()))
-    timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S.get(path, 300))
+    timeout_s = REQUEST_TIMEOUT_S.get(path, 300)
     try:
-        with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
-            connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector(ssl=tls or True)
-            async with (
-                aiohttp.ClientSession(connector=connector, headers=headers, timeout=timeout) as session,
-                session.request(method, url, **content) as response,
-            ):
-                return _parse_response(response.status, await response.read())
+        response = await send_request(address, method, filled_path, body, headers=headers, timeout_s=timeout_s, tls=tls)
+        return _parse_response(*response)
     except (aiohttp.ClientConnectorError, FileNotFoundError, PermissionError) as error:
         raise NotConnected(f"{format_address(address)}: {error.strerror or error}") from error
     except TimeoutError as error:

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from esb.admin.access.payload_audit import VIEW_ACTION, describe_view, has_payloads
 from esb.admin.access.refusal_journal import REQUEST_REFUSED
-from esb.admin.api.merge_responses import merge_values
+from esb.admin.api.merge_responses import (
+    merge_stores,
+)
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint, list_endpoints
+from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backup, parse_folder
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
@@ -58,8 +60,9 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
             raise
     if not responses and not_found is not None:
         raise not_found
-    response = responses[0] if len(responses) == 1 else merge_values(responses)
-    if has_payloads(endpoint := _find_endpoint(method, path), request, response):
+    endpoint = find_endpoint(method, path)
+    response = merge_stores(endpoint, responses)
+    if has_payloads(endpoint, request, response):
         record_offline(config, VIEW_ACTION, describe_view(endpoint, request, response))
     others = read_other_nodes(config.data_folder)
     return {**response, "others": others} if others and isinstance(response, dict) else response
@@ -74,10 +77,6 @@ def record_offline(config: Config, what: str, object: str, why: str = "") -> Non
             log_offline(folder, action, object, SystemClock().now())
     except (StoreError, OSError) as error:
         print_line(f"! this is not recorded in the journal: {error}", err=True)
-
-
-def _find_endpoint(method: str, path: str) -> Endpoint:
-    return next(endpoint for endpoint in list_endpoints() if endpoint.method == method and endpoint.path == path)
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:
@@ -111,7 +110,7 @@ def read_other_nodes(data: Path) -> list[str]:
 
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
-    endpoint = _find_endpoint(method, path)
+    endpoint = find_endpoint(method, path)
     request = _parse_request(endpoint, request)
     if method == "GET" and not request.get("unmask"):  # each view of hidden values is recorded
         with open_read_access(config.data_folder) as access:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 import os
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
+from ssl import SSLContext
 
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.engine.store.sqlite.locations import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
@@ -94,3 +95,23 @@ def short_socket_path(path: Path) -> Iterator[str]:
         yield f"/proc/self/fd/{folder}/{path.name}"
     finally:
         os.close(folder)
+
+
+async def send_request(
+    address: Address, method: str, path: str, body: bytes, *, headers: Mapping[str, str], timeout_s: float | None,
+    tls: SSLContext | None = None,
+) -> tuple[int, bytes]:  # fmt: skip
+    """Status and body of the response. `path` is percent-encoded and includes the query. Raises OSError and aiohttp's
+    ClientError."""
+    import aiohttp
+    from yarl import URL
+
+    url = URL(f"{'https' if tls else 'http'}://{'esb' if isinstance(address, Path) else address}{path}", encoded=True)
+    media = {"Content-Type": "application/json"} if method == "POST" else {}
+    with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
+        connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector(ssl=tls or True)
+        async with (
+            aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(timeout_s)) as session,
+            session.request(method, url, data=body or None, headers={**headers, **media}) as response,
+        ):
+            return response.status, await response.read()

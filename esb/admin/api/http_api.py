@@ -52,7 +52,7 @@ from esb.admin.api.addresses import (
     page_address,
     short_socket_path,
 )
-from esb.admin.api.members import SCOPE_HEADER, ClusterQuery
+from esb.admin.api.members import SCOPE_HEADER, Members
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
@@ -107,7 +107,8 @@ class AdminApi:
     ) -> None:
         self._metrics = metrics
         self._control = create_control_bus(bus)
-        self._cluster = ClusterQuery(self._control, bus.cluster)
+        self._members = Members(self._control)
+        self._members.answer_nodes()
         self._set_access(bus.config, key, hosts, metrics.failed_logins)
 
     def _set_access(self, config: Config, key: str | None, hosts: frozenset[str], failed: Counter) -> None:
@@ -207,7 +208,7 @@ class AdminApi:
         return status, response if is_shown else hide_in_reasons(to_plain(response))
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
-        return await self._cluster.query(endpoint, fields, scope)
+        return await self._members.query(endpoint, fields, scope)
 
     async def _record(self, action: OperatorAction, object: str) -> None:
         await self._control.record_action(action, object)

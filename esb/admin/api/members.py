@@ -1,4 +1,4 @@
-"""Sends one request to all nodes of a group and merges their responses."""
+"""Asks the other workers and nodes, and answers the requests of other nodes."""
 
 from __future__ import annotations
 
@@ -6,20 +6,28 @@ import asyncio
 import json
 import logging
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
+from urllib.parse import quote, urlencode
 
+import aiohttp
 import msgspec
 
 from esb.admin.access.route_scope import WITHIN
-from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
+from esb.admin.api.addresses import send_request
+from esb.admin.api.merge_responses import (
+    AbsentMember,
+    MemberResponse,
+    Replies,
+    merge_responses,
+)
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
-from esb.engine.cluster import Cluster
-from esb.engine.peers import MAX_BODY_BYTES, NodeReplies
-from esb.engine.standalone import AnyMembership
+from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
+from esb.engine.store.sqlite.locations import SOCKET_NAME
 from esb.errors import EsbError
 
 log = logging.getLogger("esb.admin")
@@ -31,40 +39,68 @@ _LIMITED: Final = f"?{WITHIN}"
 """Ends the path of a request that is limited to routes. A node of an earlier version would ignore the parameter, and
 refuses this path."""
 _UNKNOWN_REQUEST: Final = "unknown request"
+READ_TIMEOUT_S: Final = 10.0
+"""The time that a worker has to respond to a read."""
 
 
-class ClusterQuery:
-    """Runs requests on this node and, where there are other nodes, on them too. Without a broker the only members are
-    the workers of this machine, and their supervisor asks each of them."""
+class Members:
+    """The other members of a running bus: the nodes on its broker, or without one the workers of this machine."""
 
-    def __init__(self, control: ControlBus, cluster: Cluster) -> None:
+    def __init__(self, control: ControlBus) -> None:
         self._control = control
-        self._peers = cluster.membership
-        self._has_nodes = cluster.node.is_clustered
+        self._cluster = control.require_bus().cluster
+        self._has_nodes = self._cluster.node.is_clustered
+
+    @property
+    def exist(self) -> bool:
+        """Whether other processes can share the work."""
+        return self._has_nodes or bool(self._cluster.workers.others)
+
+    async def ask(self, endpoint: Endpoint, request: Mapping[str, object]) -> Replies:
+        """Sends a request to all other members."""
         if self._has_nodes:
-            self._peers.handle_request = self._answer_node
+            return await self._ask_nodes(endpoint, request, with_workers=True)
+        workers, (path, body) = self._cluster.workers, encode_request(endpoint, request)
+        timeout_s = READ_TIMEOUT_S if endpoint.method == "GET" else WORK_TIMEOUT_S
+
+        async def ask_worker(number: int) -> MemberResponse:
+            socket = workers.store_folder(number) / SOCKET_NAME
+            return MemberResponse(
+                f"worker {number}", *await call_worker(socket, endpoint.method, path, body, timeout_s)
+            )
+
+        return Replies(await asyncio.gather(*map(ask_worker, [*workers.others, *workers.find_retired()])))
+
+    async def ask_all(self, endpoint: Endpoint, request: Mapping[str, Any]) -> tuple[int, Any]:
+        """Status and merged response of this member and all others."""
+        own, others = await asyncio.gather(self._query_local(endpoint, request), self.ask(endpoint, request))
+        cluster = self._cluster
+        name = (
+            f"node {cluster.membership.member_list.local.name}"
+            if self._has_nodes
+            else f"worker {cluster.workers.number}"
+        )
+        return merge_responses(endpoint, [MemberResponse(name, *own)], others, request.get("limit"))
 
     async def query(self, endpoint: Endpoint, request: Mapping[str, Any], scope: str = "") -> tuple[int, Any]:
-        """Status and response. Raises EsbError when only this node is asked and it refuses."""
-        peers = self._peers
+        """Status and response for a caller of the API. Workers without a broker are asked by their supervisor. Raises
+        EsbError when only this member is asked and it refuses."""
         if scope == "others":
-            others = await self._query_others(peers, endpoint, request, workers=False)
-            return 200, {"found": _member_responses(others), "absent": _absent_members(others), "alone": others.away}
+            return 200, msgspec.structs.asdict(await self._ask_nodes(endpoint, request, with_workers=False))
         if not self._has_nodes or endpoint.is_local or scope == "here":
             return 200, await endpoint.run(self._control, request)
-        own, others = await asyncio.gather(
-            self._query_local(endpoint, request), self._query_others(peers, endpoint, request)
-        )
-        responses = [MemberResponse(f"node {peers.member_list.local.name}", *own), *_member_responses(others)]
-        return merge_responses(responses, _absent_members(others), request.get("limit"), alone=others.away)
+        return await self.ask_all(endpoint, request)
 
-    async def _query_others(
-        self, peers: AnyMembership, endpoint: Endpoint, request: Mapping[str, Any], *, workers: bool = True
-    ) -> NodeReplies:
-        path = endpoint.path + (_LIMITED if WITHIN in request else "")
-        return await peers.request(
-            endpoint.method, path, msgspec.json.encode(request, enc_hook=str), include_workers=workers
-        )
+    def answer_nodes(self) -> None:
+        """Answers the requests of other nodes from now on."""
+        if self._has_nodes:
+            self._cluster.membership.handle_request = self._answer_node
+
+    async def _ask_nodes(self, endpoint: Endpoint, request: Mapping[str, object], *, with_workers: bool) -> Replies:
+        path, body = endpoint.path + (_LIMITED if WITHIN in request else ""), msgspec.json.encode(request, enc_hook=str)
+        nodes = await self._cluster.membership.request(endpoint.method, path, body, include_workers=with_workers)
+        found = [_member_response(name, status, json.loads(text)) for name, (status, text) in nodes.replies.items()]
+        return Replies(found, _absent_members(nodes), nodes.away)
 
     async def _query_local(self, endpoint: Endpoint, request: Mapping[str, Any]) -> tuple[int, Any]:
         try:
@@ -75,7 +111,7 @@ class ClusterQuery:
     async def _answer_node(self, method: str, path: str, request: bytes) -> tuple[int, bytes]:
         """The response to a request of another node, which is checked like a request over HTTP."""
         try:
-            endpoint = find_endpoint(method, path.removesuffix(_LIMITED))
+            endpoint = find_shared_endpoint(method, path.removesuffix(_LIMITED))
             fields = json.loads(request)
             status, response = await self._query_local(
                 endpoint, endpoint.parse({"path": fields, "query": fields, "body": fields})
@@ -92,16 +128,38 @@ class ClusterQuery:
         return status, body
 
 
-def find_endpoint(method: str, path: str) -> Endpoint:
+async def call_worker(
+    socket: Path, method: str, path: str, body: bytes, timeout_s: float, scope: str = "here"
+) -> tuple[int, Any]:
+    """Status and response of one worker; (0, None) when it does not respond."""
+    try:
+        status, text = await send_request(
+            socket, method, path, body, headers={SCOPE_HEADER: scope}, timeout_s=timeout_s
+        )
+    except (OSError, aiohttp.ClientError):
+        return 0, None
+    return status, json.loads(text) if text[:1] in (b"{", b"[") else text.decode()
+
+
+def encode_request(endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[str, bytes]:
+    """The path with its query, and the body, that carry these parameters."""
+
+    def select(place: str) -> dict[str, Any]:
+        names = (item.name for item in endpoint.parameters if item.place == place)
+        return {name: fields[name] for name in names if name in fields}
+
+    path = endpoint.path.format_map({name: quote(str(value), safe="") for name, value in select("path").items()})
+    query = urlencode(select("query"), doseq=True)
+    body = json.dumps(select("body")).encode() if endpoint.method == "POST" else b""
+    return f"{path}?{query}" if query else path, body
+
+
+def find_shared_endpoint(method: str, path: str) -> Endpoint:
     """An endpoint that other nodes may call. Raises NotFound."""
     for endpoint in list_endpoints():
         if (endpoint.method, endpoint.path) == (method, path) and not endpoint.is_local:
             return endpoint
     raise NotFound(f"{_UNKNOWN_REQUEST} {method} {path}"[:100])
-
-
-def _member_responses(replies: NodeReplies) -> list[MemberResponse]:
-    return [_member_response(name, status, json.loads(body)) for name, (status, body) in replies.replies.items()]
 
 
 def _member_response(name: str, status: int, answer: Any) -> MemberResponse:

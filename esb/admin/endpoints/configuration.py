@@ -17,7 +17,14 @@ from esb.admin.changes.config_view import compare_earlier, show_config, show_con
 from esb.admin.changes.plan_process import show_plan
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.features.canary.endpoints import PromoteRequest, canary_status, promote_canary, start_canary, undo_canary
+from esb.features.canary.endpoints import (
+    PromoteRequest,
+    canary_status,
+    prefer_trials,
+    promote_canary,
+    start_canary,
+    undo_canary,
+)
 from esb.features.shadow.endpoints import ComparedRequest, list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
@@ -158,6 +165,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         payload_field="details",
         about="The configuration that is being tested, and the results",
         handler=canary_status,
+        merge=prefer_trials,
         request=requests.Withholding,
     ),
     Endpoint(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
+from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
@@ -44,6 +45,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     ask: Literal["all", "workers", "one", "first", "all_or_none"] = "all"
     """The members that answer: all workers and nodes; or of this machine all workers, any one, or the first, whose
     store has the things that exist only once. With "all_or_none" all workers must pass a dry run before any changes."""
+    merge: Callable[[Sequence[MemberResponse]], Sequence[MemberResponse]] = list
+    """Chooses or joins whole responses of members. The marks in their type (`merge_rules`) then merge the fields."""
     after_dry_run: Callable[[Mapping[str, object]], Mapping[str, object]] | None = None
     """Takes the response of that dry run, and returns the parameters that it has decided."""
     in_workers: Callable[[Post, Post, Mapping[str, Any]], Awaitable[tuple[int, Any]]] | None = None
@@ -67,6 +70,11 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         force_setattr(self, "parameters", (*_derive_parameters(self.request, self.method, self.path), *limits))
         if (self.payloads == "partly") != ("withhold" in self.request.__annotations__):
             raise TypeError(f'{self.path}: payloads="partly" and a request with `withhold` belong together')
+
+    @property
+    def response(self) -> object:
+        """The type of the response."""
+        return get_type_hints(self.handler)["return"]
 
     @property
     def is_local(self) -> bool:

@@ -13,7 +13,7 @@ from esb.admin.messages.message_trace import explain_message, trace_message
 from esb.admin.messages.message_view import list_messages, list_waiting, show_message
 from esb.admin.messages.playground import explain_pasted
 from esb.admin.messages.run_test import run_test
-from esb.admin.messages.search import search_messages
+from esb.admin.messages.search import merge_searches, search_messages
 
 MESSAGES_ENDPOINTS: Final = (
     Endpoint(
@@ -31,6 +31,7 @@ MESSAGES_ENDPOINTS: Final = (
         payload_field="match",
         about="Finds messages by id, business key, file name, reason, words in the body, route, target, state and time",
         handler=search_messages,
+        merge=merge_searches,
         scope=scopes.SEE_SELECTION,
         request=requests.SearchRequest,
     ),

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from esb.admin import request_types as requests
+from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.accounting import check_accounting
@@ -22,6 +24,30 @@ from esb.features.alerts.figures import read_figures
 from esb.features.quality.endpoints import accept_drift, score_routes
 from esb.features.report.endpoints import report_period
 
+
+def _name_members(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Adds the name of its member to each problem, where there are several members."""
+
+    def add_name(item: MemberResponse) -> MemberResponse:
+        problems = [{**problem, "at": item.name} for problem in item.answer["problems"]]
+        return MemberResponse(item.name, 200, {**item.answer, "problems": problems})
+
+    return [add_name(item) if item.name and item.status == 200 and len(responses) > 1 else item for item in responses]
+
+
+def _merge_readiness(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """A worker that is not ready still answers; its response comes first. A worker without a response makes the whole
+    degraded."""
+    answered = [
+        MemberResponse(item.name, 200, item.answer) for item in responses if item.status and "state" in item.answer
+    ]
+    degraded = (
+        [MemberResponse("", 200, {"state": "degraded", "problems": []})] if len(answered) < len(responses) else []
+    )
+    answered.sort(key=lambda item: bool(item.answer["state"] == "ready"))
+    return _name_members([*degraded, *answered, *(item for item in responses if not item.status)])
+
+
 MONITORING_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
@@ -36,6 +62,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/ready",
         about="Whether all parts of the configuration are running",
         handler=read_readiness,
+        merge=_merge_readiness,
         ask="workers",
     ),
     Endpoint(
@@ -43,6 +70,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/status",
         about="Routes, targets, waiting deliveries and problems",
         handler=read_status,
+        merge=_name_members,
         scope=scopes.SEE_STATUS,
     ),
     Endpoint(

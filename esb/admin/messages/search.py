@@ -4,17 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from time import monotonic
 from typing import Any, Final, NotRequired, TypedDict, get_args
 
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Received, Redactor
+from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.body_search import BodyScanner, cut_excerpt
 from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start
-from esb.admin.request_parsing import BadRequest, Forbidden, check_name, parse_limit, parse_only_routes, parse_time
+from esb.admin.request_parsing import (
+    WITHHELD,
+    BadRequest,
+    Forbidden,
+    check_name,
+    parse_limit,
+    parse_only_routes,
+    parse_time,
+)
 from esb.admin.request_types import SearchRequest
 from esb.admin.serializers import MessageJson, message_json
 from esb.admin.store import message_search
@@ -210,3 +219,34 @@ def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterato
         yield "attempt", f"{target}: {code} {redactor.redact_text(text)}"
         if redactor.knows_hidden_values:
             yield "answer", f"{target}: {redactor.redact_answer(answer)}"
+
+
+def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Joins the pages of several members into one."""
+    pages, failed = (
+        [item.answer for item in responses if item.status == 200],
+        [item for item in responses if item.status != 200],
+    )
+    return [MemberResponse("", 200, _join_pages(pages)), *failed] if len(pages) > 1 else responses
+
+
+def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """One page of a search. Where one member knows the key, the text matches of the others are left out."""
+    by_key = any(item["by_key"] for item in responses)
+    pages, limit = [item for item in responses if item["by_key"] == by_key], responses[0]["limit"]
+    # The page ends where the first member has stopped reading: the next one begins there for all.
+    end = max((item["before"] for item in pages if item["before"]), key=_rank, default=None)
+    rows = [row for item in pages for row in item["found"] if end is None or _rank(row["position"]) >= _rank(end)]
+    rows.sort(key=lambda row: _rank(row["position"]), reverse=True)
+    withheld = [item[WITHHELD] for item in pages if WITHHELD in item]
+    unsearched = [item["unsearched"] for item in pages if "unsearched" in item]
+    return {
+        "found": rows[:limit], "incomplete": any(item["incomplete"] for item in pages),
+        "before": rows[limit - 1]["position"] if len(rows) > limit else end, "limit": limit, "by_key": by_key,
+        **({"unsearched": sum(unsearched)} if unsearched else {}),
+        **({WITHHELD: all(withheld)} if withheld else {}),
+    }  # fmt: skip
+
+
+def _rank(position: str) -> list[float]:
+    return [float(number) for number in position.split("-")]

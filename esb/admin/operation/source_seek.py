@@ -8,7 +8,9 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, TypedDict
 
+from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, SourceNotClosed, check_name, parse_action, parse_time
 from esb.admin.request_types import ReleaseSourceRequest, SeekSourceRequest
 from esb.admin.serializers import WithNext
@@ -20,7 +22,6 @@ from esb.engine.ingress.source_runner import sources_of
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe
-from esb.features.tables.members import ask_members
 from esb.features.workers.other_positions import read_all_positions
 from esb.plugin.interfaces import Seek
 from esb.redaction import printable
@@ -94,12 +95,12 @@ async def _release_everywhere(control: ControlBus, name: str, partitions: Sequen
         return _STILL_OPEN
     if control.bus is None:
         return ""
-    replies = await ask_members(control.bus, RELEASE_PATH, request)
-    if replies.is_cut_off:
+    replies = await Members(control).ask(find_endpoint("POST", RELEASE_PATH), request)
+    if replies.alone:
         return "the other nodes cannot be asked while the broker of the group is away"
-    if replies.absent:
-        return f"no reply from {', '.join(replies.absent)}"
-    return "" if all(reply["is_closed"] for reply in replies.found.values()) else _STILL_OPEN
+    if replies.missing:
+        return f"no reply from {', '.join(replies.missing)}"
+    return "" if all(reply["is_closed"] for reply in replies.answers.values()) else _STILL_OPEN
 
 
 def _parse_seek(request: SeekSourceRequest) -> Seek:

@@ -15,14 +15,14 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from esb.admin.api.members import ClusterQuery, find_endpoint
+from esb.admin.api.members import Members
 from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.serializers import to_plain
 from esb.clock import sleep_or_event
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected
-from esb.engine.store.sqlite.locations import SOCKET_NAME, find_stores, worker_folder
 from esb.errors import Busy, EsbError, describe
 from esb.features.alerts import alert_incidents
 from esb.features.alerts.channels import NotSent, send_notification
@@ -62,18 +62,11 @@ async def run_alerts(bus: Bus) -> None:
 
 
 def group_reader(bus: Bus) -> ReadGroup:
-    """Asks over the broker, or without one over the sockets of the workers. Its function raises Busy."""
-    workers, nodes = bus.cluster.workers, ClusterQuery(create_control_bus(bus), bus.cluster)
+    """Asks this member and all others. Its function raises Busy."""
+    members = Members(create_control_bus(bus))
 
     async def read(path: str) -> Any:
-        if workers.own_folder is None or bus.cluster.node.is_clustered:
-            _, response = await nodes.query(find_endpoint("GET", path), {})
-        else:
-            from esb.features.workers.workers_api import WorkersClient
-
-            numbers = {*range(1, workers.count + 1), *await asyncio.to_thread(find_stores, workers.folder)}
-            sockets = {str(number): worker_folder(workers.folder, number) / SOCKET_NAME for number in sorted(numbers)}
-            _, response = await WorkersClient(sockets).request("GET", path)
+        _, response = await members.ask_all(find_endpoint("GET", path), {})
         if "title" in response:
             raise Busy(response["title"])
         return {**response, "absent": to_plain(response.get("absent"))}

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from collections.abc import Sequence
 from typing import Literal, TypedDict
 
 from msgspec import to_builtins
 
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.api.merge_rules import (
     Identity,
 )
@@ -65,6 +67,12 @@ class CanaryState(WithNext):
     state: str
     table: str
     disk: str
+
+
+def prefer_trials(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Leaves out the members without a canary, unless none has one."""
+    others = [item for item in responses if item.status != 200 or item.answer["state"] != "none"]
+    return others if any(item.status == 200 for item in others) else responses
 
 
 async def canary_status(control: ControlBus, request: Withholding) -> CanaryStatus | NoCanaryStatus:

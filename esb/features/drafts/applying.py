@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import codecs
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
@@ -16,6 +16,7 @@ from esb.admin.changes.approvals import BREAK_GLASS, check_approved
 from esb.admin.changes.config_versions import apply_plan
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Post
 from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
@@ -32,7 +33,6 @@ from esb.features.drafts.viewing import require_approver
 APPLY_PATH: Final = "/drafts/apply"
 WRITE_PATH: Final = "/drafts/write"
 CLOSE_PATH: Final = "/drafts/close"
-Post = Callable[[str, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
 
 
 class AppliedDraft(TypedDict):

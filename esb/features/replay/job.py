@@ -15,9 +15,11 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.api.members import Members
 from esb.admin.changes.applying import PlanOutdated, load_planned
 from esb.admin.control_bus import ControlBus
 from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning, try_items
+from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.store import config_history, message_queries
@@ -28,7 +30,6 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.records import Phase, ReplayRun, Setback
-from esb.features.replay.replay_members import has_failed_elsewhere, has_other_members
 from esb.features.replay.trials import check_through, is_sent, targets_of
 
 log = logging.getLogger("esb.admin")
@@ -130,10 +131,10 @@ class ReplayJob:
         """Waits for the time of the next step. Raises _Ended when the replay has failed in another store, whose record
         has the reason."""
         clock, name = self._bus.clock, self._run.name
-        while has_other_members(self._bus):
+        while Members(self._control).exist:
             await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
             own = await self._control.query(records.read_run, name)
-            if own is None or own.phase != "running" or await has_failed_elsewhere(self._bus, name):
+            if own is None or own.phase != "running" or await has_failed_elsewhere(self._control, name):
                 raise _Ended("stopped")
             if clock.now() >= moment:
                 return
@@ -251,3 +252,10 @@ def _delivery_trouble(row: DeliveryRow) -> Setback:
     last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""
     reason = last_error if row.state == "due" else row.reason  # the row of a retry has only the code
     return Setback(row.id, row.target, reason or last_error or row.state)
+
+
+async def has_failed_elsewhere(control: ControlBus, name: str) -> bool:
+    """Whether an item of this replay has failed again in another store, or had no outcome in time. A member that cannot
+    be asked counts as one without a failure."""
+    replies = await Members(control).ask(find_endpoint("GET", "/replays/{name}"), {"name": name})
+    return any(run["phase"] in ("failed", "slow") for run in replies.answers.values())

@@ -133,7 +133,7 @@ def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> 
 async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     """Applies a draft here, and then on the other members. Raises Busy while they cannot be asked."""
     bus = control.require_bus()
-    if (await exchange(control)).is_cut_off:
+    if (await exchange(control)).alone:
         raise Busy("the broker is away, so the other nodes cannot get the change; try again later")
     async with bus.table_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
@@ -149,10 +149,10 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     report_trouble(bus, table.name, "")
     offers = await make_offers(control, {table.name: last})
     (notes, warnings), others = await asyncio.gather(finish_change(control, change, before), exchange(control, offers))
-    for name, response in others.found.items():
+    for name, response in others.answers.items():
         notes += [f"{name}: {text}" for text in response["notes"]]
         warnings += [f"{name}: {text}" for text in response["warnings"]]
-    warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.absent]
+    warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.missing]
     warnings += await describe_overtaken(control, table.name)
     if (await control.query(table_history.read_newest))[table.name].replaces:
         notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")

@@ -11,13 +11,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.api.members import Members
+from esb.admin.api.merge_responses import Replies
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.tables import table_history
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.catalog import read_catalog
-from esb.features.tables.members import Replies, ask_members
 from esb.features.tables.requests import ExchangeRequest
 from esb.features.tables.table_changes import TableConflict, apply_change, report_trouble
 from esb.features.tables.table_history import TableChange
@@ -64,8 +66,10 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
 async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
     """Sends offers to all other members, and adopts the changes that they have and this store lacks."""
     newest = {name: repr(change.at) for name, change in (await control.query(table_history.read_newest)).items()}
-    replies = await ask_members(control.require_bus(), "/tables/exchange", {"newest": newest, "offers": offers})
-    for response in replies.found.values():
+    replies = await Members(control).ask(
+        find_endpoint("POST", "/tables/exchange"), {"newest": newest, "offers": offers}
+    )
+    for response in replies.answers.values():
         await _adopt_all(control, response["offers"])
     return replies
 

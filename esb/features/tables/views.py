@@ -10,10 +10,12 @@ from typing import Final, Literal, TypedDict
 
 import msgspec
 
+from esb.admin.api.members import Members
 from esb.admin.api.merge_rules import (
     Latest,
 )
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
@@ -25,7 +27,6 @@ from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files.reading import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
 from esb.features.tables.files.rewriting import quote_cell
-from esb.features.tables.members import ask_members
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
 from esb.features.tables.table import Table
@@ -137,8 +138,8 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
     for use in table.uses if table.kind != "holidays" else ():
         keys = [table.use_key(use, row["cells"]) for row in rows]
         request: UseRequest = {"table": f"{use.place[0]}.{use.place[1]}", "keys": keys}
-        others = await ask_members(control.require_bus(), "/tables/uses", request)
-        for response in (await count_uses(control, request), *others.found.values()):
+        others = await Members(control).ask(find_endpoint("POST", "/tables/uses"), request)
+        for response in (await count_uses(control, request), *others.answers.values()):
             for key, row in zip(keys, rows, strict=True):
                 if found := response["uses"].get(key):
                     row["used"], row["last"] = (row["used"] or 0) + found["used"], max(row["last"] or "", found["last"])

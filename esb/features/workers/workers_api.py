@@ -6,17 +6,14 @@ import asyncio
 import json
 import logging
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, cast
-from urllib.parse import parse_qs, quote, urlencode
 
-import aiohttp
 import msgspec
 from aiohttp import web
-from msgspec import Struct
-from yarl import URL
 
 from esb.admin.access.providers import Accounts, Answer, Question, read_accounts
 from esb.admin.access.rights import principal_of, require_role
@@ -28,13 +25,18 @@ from esb.admin.api.http_api import (
     Site,
     serve_application,
 )
-from esb.admin.api.members import SCOPE_HEADER
-from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
+from esb.admin.api.members import READ_TIMEOUT_S, call_worker, encode_request
+from esb.admin.api.merge_responses import (
+    NO_WORKER,
+    MemberResponse,
+    Replies,
+    merge_responses,
+)
 from esb.admin.api.problem_responses import problem
 from esb.admin.changes.applying import CANNOT_PROMOTE, NoCanary
 from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
-from esb.admin.endpoints import Endpoint, list_endpoints
+from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
 from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.operation.backup import back_up_workers
@@ -46,25 +48,12 @@ from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
-from esb.features.drafts.applying import APPLY_PATH, apply_in_workers
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.admin")
 
-REQUEST_TIMEOUTS: Final = {"GET": aiohttp.ClientTimeout(total=10), "POST": aiohttp.ClientTimeout(total=40)}
-"""The time that a worker has to respond. A read gives up sooner than a change."""
-_PLAN_TIMEOUT: Final = aiohttp.ClientTimeout(total=PLAN_TIMEOUT_S + 10)
-_ONE_WORKER_PATHS: Final = frozenset({
-    "/inject", "/playground", "/try", "/alerts/test", "/nodes", "/nodes/forget", "/history", "/canary/undo",
-    "/plan", "/config", "/config/text", "/config/route", "/config/target", "/config/earlier", "/graph",
-    "/sources/seek",
-})  # fmt: skip
-"""Requests that any single worker can answer: it accepts a message, has the same knowledge as the others, or informs
-them."""
-_ALL_OR_NONE_PATHS: Final = frozenset({"/apply", "/reload", "/rollback", "/canary/start", "/canary/promote"})
-"""Changes that all workers make, or none."""
-_LOCAL_PATHS: Final = frozenset(endpoint.path for endpoint in list_endpoints() if endpoint.is_local)
-"""Requests that concern only this machine."""
+CHANGE_TIMEOUT_S: Final = 40.0
+"""The time that a worker has to respond to a change."""
 _METRIC_LINE: Final = re.compile(r"([a-zA-Z_:][\w:]*)(\{(.*)\})? (\S+.*)")
 
 
@@ -87,39 +76,10 @@ def merge_metrics(texts: Mapping[str, str]) -> str:
     return "".join(f"{line}\n" for head, samples in families.values() for line in (*head, *samples))
 
 
-def encode_request(endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[str, bytes]:
-    """The path with its query, and the body, that carry these parameters."""
-
-    def select(place: str) -> dict[str, Any]:
-        names = (item.name for item in endpoint.parameters if item.place == place)
-        return {name: fields[name] for name in names if name in fields}
-
-    path = endpoint.path.format_map({name: quote(str(value), safe="") for name, value in select("path").items()})
-    query = urlencode(select("query"), doseq=True)
-    return f"{path}?{query}" if query else path, json.dumps(
-        select("body")
-    ).encode() if endpoint.method == "POST" else b""
-
-
-class OtherNodes(Struct, frozen=True):
-    """The responses of nodes on other machines, as one worker has collected them."""
-
-    found: Sequence[MemberResponse] = ()
-    absent: Sequence[AbsentMember] = ()
-    alone: bool = False
-
-
-def _combine_ready(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """A worker that is not ready still answers; its response comes first. A worker without a response makes the whole
-    degraded."""
-    answered = [
-        MemberResponse(item.name, 200, item.answer) for item in responses if item.status and "state" in item.answer
-    ]
-    degraded = (
-        [MemberResponse("", 200, {"state": "degraded", "problems": []})] if len(answered) < len(responses) else []
-    )
-    answered.sort(key=lambda item: bool(item.answer["state"] == "ready"))
-    return [*degraded, *answered, *(item for item in responses if not item.status)]
+def _timeout_of(endpoint: Endpoint) -> float:
+    if endpoint.is_slow or endpoint.ask == "first":
+        return PLAN_TIMEOUT_S + 10
+    return READ_TIMEOUT_S if endpoint.method == "GET" else CHANGE_TIMEOUT_S
 
 
 def _timed_out(item: MemberResponse) -> MemberResponse:
@@ -140,26 +100,24 @@ class WorkersClient:
         self.failed_logins = failed_logins_counter()
         self._changing = asyncio.Lock()
 
-    async def request(self, method: str, path: str, body: bytes = b"", *, here: bool = False) -> tuple[int, Any]:
-        """Status and merged response of all workers and, unless `here` is set, of all other nodes."""
-        bare_path, _, query = path.partition("?")
-        if bare_path in _ALL_OR_NONE_PATHS:
-            return await self.change_all(path, json.loads(body or b"{}"))
-        if bare_path == APPLY_PATH:
-            return await asyncio.shield(self._apply_draft(json.loads(body)))
-        if bare_path.startswith(("/tables", "/drafts")) and bare_path in _LOCAL_PATHS:
-            return await self._request_first(method, path, body)
-        if bare_path in _ONE_WORKER_PATHS:
-            return merge_responses(await self._request_any(method, path, body))
-        if here or not self.has_other_nodes or bare_path in _LOCAL_PATHS:
-            responses = await self._request_all(method, path, body)
-            return merge_responses(_combine_ready(responses) if bare_path == "/ready" else responses)
-        responses, others = await asyncio.gather(
-            self._request_all(method, path, body), self._request_any(method, path, body, scope="others")
+    async def request(self, endpoint: Endpoint, fields: Mapping[str, Any], *, here: bool = False) -> tuple[int, Any]:
+        """Status and merged response of the members that answer an endpoint. With `here` no other node is asked."""
+        if endpoint.in_workers is not None:
+            return await asyncio.shield(
+                self._change(partial(endpoint.in_workers, self._post_first, self._post_all, fields))
+            )
+        if endpoint.ask == "all_or_none":
+            return await self.change_all(endpoint.path, fields)
+        if endpoint.ask == "first":
+            return await self._request_first(endpoint, fields)
+        if endpoint.ask == "one":
+            return merge_responses(endpoint, [await self._request_any(endpoint, fields)])
+        if here or not self.has_other_nodes or endpoint.is_local:
+            return merge_responses(endpoint, await self._request_all(endpoint, fields))
+        own, others = await asyncio.gather(
+            self._request_all(endpoint, fields), self._request_any(endpoint, fields, "others")
         )
-        other_nodes = msgspec.convert(others[0].answer if others else {}, OtherNodes)
-        limit = parse_qs(query).get("limit", [None])[0]
-        return merge_responses([*responses, *other_nodes.found], other_nodes.absent, limit, alone=other_nodes.alone)
+        return merge_responses(endpoint, own, msgspec.convert(others.answer or {}, Replies), fields.get("limit"))
 
     async def reload(self) -> None:
         """Applies the configuration on disk. Raises ConfigError when a worker cannot apply it, Busy when one does not
@@ -177,36 +135,24 @@ class WorkersClient:
         if status in (200, 503) or response.get("code") in (NoCanary.code, NotApproved.code):
             return
         why = f"{CANNOT_PROMOTE}: {response.get('detail') or response['title']}"
-        await self.request("POST", "/canary/undo", json.dumps({"actor": "bus", "reason": why}).encode())
+        await self.request(find_endpoint("POST", "/canary/undo"), {"actor": "bus", "reason": why})
 
     async def change_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
-        """Applies a change to all workers or to none: a dry run asks each of them first. Changes run one at a time,
-        because two could reach the workers in different orders."""
+        """Applies a change to all workers or to none: a dry run asks each of them first."""
+        return await self._change(partial(self._post_all, path, fields))
+
+    async def _change(self, change: Callable[[], Awaitable[tuple[int, Any]]]) -> tuple[int, Any]:
+        """Changes run one at a time, because two could reach the workers in different orders."""
         async with self._changing:
-            result = await self._change_all(path, fields)
-            await self._read_users()
-            return result
-
-    async def _request_first(self, method: str, path: str, body: bytes) -> tuple[int, Any]:
-        """The response of the first worker, whose store has the drafts."""
-        name = next(iter(self.sockets))
-        item = MemberResponse(f"worker {name}", *await self.request_worker(name, method, path, body))
-        return merge_responses([item if item.status else _timed_out(item)])
-
-    async def _apply_draft(self, request: Mapping[str, Any]) -> tuple[int, Any]:
-        async def to_first(path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
-            return await self._request_first("POST", path, json.dumps(fields).encode())
-
-        async with self._changing:
-            result = await apply_in_workers(to_first, self._change_all, request)
+            result = await change()
             await self._read_users()
             return result
 
     async def _read_users(self) -> None:
         """Runs after each change, so also with each `promote`: that finds a change which came from another node."""
-        for item in await self._request_any("GET", USERS_PATH, b""):
-            if item.status == 200:
-                self.accounts = msgspec.convert(item.answer, Accounts)
+        status, response = await self._call_any("GET", USERS_PATH)
+        if status == 200:
+            self.accounts = msgspec.convert(response, Accounts)
 
     async def ask_provider(self, question: Question) -> Answer:
         """The answer that one worker gets."""
@@ -214,7 +160,7 @@ class WorkersClient:
             body = msgspec.json.encode(question)
         except UnicodeEncodeError:
             return Answer("refused", "a header is not UTF-8")
-        status, response = merge_responses(await self._request_any("POST", PROVIDER_PATH, body))
+        status, response = await self._call_any("POST", PROVIDER_PATH, body)
         if status != 200:
             return Answer("unavailable")
         return msgspec.convert(response, Answer)
@@ -222,66 +168,61 @@ class WorkersClient:
     async def record(self, action: OperatorAction, object: str) -> None:
         """Writes a view, a refusal or a backup to the journal of one worker. Raises Busy."""
         fields = {"what": action.what, "actor": action.actor, "why": action.why, "object": object}
-        status, response = merge_responses(await self._request_any("POST", JOURNAL_PATH, json.dumps(fields).encode()))
+        status, response = await self._call_any("POST", JOURNAL_PATH, json.dumps(fields).encode())
         if status != 200:
             raise Busy(response["title"])
 
-    async def _change_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
-        async def request_change(**more: Any) -> tuple[int, Any]:
-            responses = await self._request_all("POST", path, json.dumps({**fields, **more}).encode())
-            refused = [item if item.status else _timed_out(item) for item in responses if item.status != 200]
-            return merge_responses(refused or responses)
+    async def _post_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        endpoint = find_endpoint("POST", path)
 
-        status, response = await request_change(dry=True)
+        async def request_change(more: Mapping[str, object]) -> tuple[int, Any]:
+            responses = await self._request_all(endpoint, {**fields, **more})
+            refused = [item if item.status else _timed_out(item) for item in responses if item.status != 200]
+            return merge_responses(endpoint, refused or responses)
+
+        status, response = await request_change({"dry": True})
         if status != 200 or fields.get("dry"):
             return status, response
-        config = {"table": response.get("table")}
-        decided = {
-            "/rollback": config,
-            "/canary/start": config,
-            "/apply": {"probe": False},
-        }  # the dry run has decided these
-        status, response = await request_change(**decided.get(path, {}))
+        status, response = await request_change(endpoint.after_dry_run(response) if endpoint.after_dry_run else {})
         if status == 200 and self.data_folder is not None:
             await asyncio.to_thread(copy_worker_snapshot, self.data_folder, next(iter(self.sockets.values())).parent)
         return status, response
 
-    async def _request_all(self, method: str, path: str, body: bytes) -> list[MemberResponse]:
-        responses = await asyncio.gather(*(self.request_worker(name, method, path, body) for name in self.sockets))
-        return [
-            MemberResponse(f"worker {name}", *response) for name, response in zip(self.sockets, responses, strict=True)
-        ]
+    async def _post_first(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        return await self._request_first(find_endpoint("POST", path), fields)
 
-    async def _request_any(self, method: str, path: str, body: bytes, scope: str = "here") -> list[MemberResponse]:
+    async def _request_first(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        item = await self._request_one(next(iter(self.sockets)), endpoint, fields)
+        return merge_responses(endpoint, [item if item.status else _timed_out(item)])
+
+    async def _request_all(self, endpoint: Endpoint, fields: Mapping[str, Any]) -> list[MemberResponse]:
+        return await asyncio.gather(*(self._request_one(name, endpoint, fields) for name in self.sockets))
+
+    async def _request_any(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str = "here") -> MemberResponse:
         """The response of the first worker that responds."""
         for name in self.sockets:
-            response = await self.request_worker(name, method, path, body, scope)
-            if response[0]:
-                return [MemberResponse(f"worker {name}", *response)]
-        return []
+            if (item := await self._request_one(name, endpoint, fields, scope)).status:
+                return item
+        return MemberResponse("", 0)
 
-    async def request_worker(
-        self, name: str, method: str, path: str, body: bytes = b"", scope: str = "here"
-    ) -> tuple[int, Any]:
-        """Status and response of one worker; (0, None) when it does not respond."""
-        timeout = (
-            _PLAN_TIMEOUT
-            if path.partition("?")[0] == "/plan" or path.startswith(("/tables", "/drafts", "/subject/", "/audit"))
-            else REQUEST_TIMEOUTS[method]
-        )
-        try:
-            connector = aiohttp.UnixConnector(path=str(self.sockets[name]))
-            headers = {SCOPE_HEADER: scope, **({"Content-Type": "application/json"} if method == "POST" else {})}
-            async with (
-                aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-                session.request(
-                    method, URL(f"http://esb{path}", encoded=True), data=body or None, headers=headers
-                ) as response,
-            ):
-                text = await response.text()
-                return response.status, json.loads(text) if text[:1] in ("{", "[") else text
-        except (OSError, aiohttp.ClientError, TimeoutError):
-            return 0, None
+    async def _request_one(
+        self, name: str, endpoint: Endpoint, fields: Mapping[str, Any], scope: str = "here"
+    ) -> MemberResponse:
+        path, body = encode_request(endpoint, fields)
+        response = await call_worker(self.sockets[name], endpoint.method, path, body, _timeout_of(endpoint), scope)
+        return MemberResponse(f"worker {name}", *response)
+
+    async def _call_any(self, method: str, path: str, body: bytes = b"") -> tuple[int, Any]:
+        for name in self.sockets:
+            status, response = await self.request_worker(name, method, path, body)
+            if status:
+                return status, response
+        return 503, problem(503, "C503", NO_WORKER)
+
+    async def request_worker(self, name: str, method: str, path: str, body: bytes = b"") -> tuple[int, Any]:
+        """Status and response of one worker, for a path that need not be an endpoint."""
+        timeout_s = READ_TIMEOUT_S if method == "GET" else CHANGE_TIMEOUT_S
+        return await call_worker(self.sockets[name], method, path, body, timeout_s)
 
 
 class WorkersApi(AdminApi):
@@ -299,11 +240,11 @@ class WorkersApi(AdminApi):
         return Site(name=self._name, call=self._call, now=SystemClock().now, zone=lambda: self._zone)
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
-        if endpoint.path == "/backup":
+        if endpoint.request is BackupRequest:
             backed_up = await back_up_workers(self._data, fields)
             await self._record_backup(parse_action(cast(BackupRequest, fields), "backup"), backed_up["backup"])
             return 200, backed_up
-        return await self._client.request(endpoint.method, *encode_request(endpoint, fields), here=scope == "here")
+        return await self._client.request(endpoint, fields, here=scope == "here")
 
     async def _record_backup(self, action: OperatorAction, folder: str) -> None:
         """The backup is complete, also when no worker can write the journal."""

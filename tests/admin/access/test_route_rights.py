@@ -9,20 +9,22 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, get_args
+from unittest.mock import patch
 
 import lxml.html
 import pytest
 from msgspec.structs import replace
+from support.merging import merged
 from support.page_bus import PageBus, open_page_bus
 from support.users import SECTIONS, bearer, limited_user, sign_in
 
 from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
-from esb.admin.api.members import ClusterQuery, find_endpoint
-from esb.admin.api.merge_responses import MemberResponse, merge_responses, merge_values
+from esb.admin.api.members import Members, find_shared_endpoint
+from esb.admin.api.merge_responses import MemberResponse, merge_responses
 from esb.admin.api.problem_responses import error_response
 from esb.admin.control_bus import create_control_bus
-from esb.admin.endpoints import Endpoint, list_endpoints, scopes
+from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints, scopes
 from esb.admin.request_parsing import WITHHELD, Forbidden, NotFound
 from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
@@ -321,24 +323,26 @@ async def test_an_own_change_does_not_start_the_canary_of_another_route(tmp_path
 def test_a_request_that_one_store_forbids_is_forbidden() -> None:
     responses = [MemberResponse("worker 1", 200, {"released": 0})]
     responses.append(MemberResponse("worker 2", *error_response(Forbidden("this needs a right"))))
-    assert merge_responses(responses)[0] == 403
+    assert merge_responses(find_endpoint("POST", "/held/{kind}/release"), responses)[0] == 403
 
 
 def test_the_merged_search_of_several_stores_says_whether_it_has_payloads() -> None:
     page = {"found": [], "incomplete": False, "before": None, "limit": 1, "by_key": False}
     for states in ((True, True), (True, False)):
-        assert merge_values([{**page, WITHHELD: state} for state in states])[WITHHELD] == all(states)
+        assert merged("/search", [{**page, WITHHELD: state} for state in states])[WITHHELD] == all(states)
 
 
 async def test_another_node_applies_the_limit_and_one_of_an_earlier_version_knows_no_such_request(bus: PageBus) -> None:
     async def ask_itself(method: str, path: str, body: bytes, include_workers: bool) -> Any:
         with pytest.raises(NotFound):
-            find_endpoint(method, path)
+            find_shared_endpoint(method, path)
         return SimpleNamespace(replies={"b": await peers.handle_request(method, path, body)}, missing=[], away=False)
 
     peers = SimpleNamespace(request=ask_itself)
     cluster = SimpleNamespace(membership=peers, node=SimpleNamespace(is_clustered=True))
-    query = ClusterQuery(create_control_bus(bus.harness.bus), cluster)
+    with patch.object(bus.harness.bus, "cluster", cluster):
+        query = Members(create_control_bus(bus.harness.bus))
+    query.answer_nodes()
     _, response = await query.query(find_endpoint("GET", "/messages"), {"within": "shop"}, "others")
     assert {item["route"] for item in response["found"][0].answer["messages"]} == {"shop"}
 

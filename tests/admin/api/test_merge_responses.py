@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from support.merging import merged
 
 from esb.admin import request_parsing as question
-from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses, merge_values
+from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
+from esb.admin.endpoints import find_endpoint
 
 KNOWS = MemberResponse("node a", 200, {"released": 1})
 NOTHING = MemberResponse("node b", 404, {"title": "there is no such thing", "status": 404, "code": "C404"})
@@ -30,7 +32,7 @@ SILENT = MemberResponse("worker 2", 0)
 def test_the_node_that_knows_an_item_answers_and_silent_nodes_are_named(
     found: list[MemberResponse], status: int, absent: list[AbsentMember] | None
 ) -> None:
-    output, answer = merge_responses(found)
+    output, answer = merge_responses(find_endpoint("POST", "/held/{kind}/release"), found)
     assert output == status
     if absent is not None:
         assert answer == {"released": 1, **({"absent": absent} if absent else {})}
@@ -39,8 +41,10 @@ def test_the_node_that_knows_an_item_answers_and_silent_nodes_are_named(
 def test_a_problem_says_at_which_nodes_it_is() -> None:
     problem = {"component": "target.erp", "state": "down", "reason": "login refused"}
     found = [MemberResponse(name, 200, {"problems": [problem]}) for name in ("node a", "node b")]
-    assert merge_responses(found)[1] == {"problems": [{**problem, "at": "node a, node b"}]}
-    assert merge_responses(found[:1])[1] == {"problems": [problem]}
+    assert merge_responses(find_endpoint("GET", "/status"), found)[1] == {
+        "problems": [{**problem, "at": "node a, node b"}]
+    }
+    assert merge_responses(find_endpoint("GET", "/status"), found[:1])[1] == {"problems": [problem]}
 
 
 def test_groups_of_one_target_with_different_reasons_stay_apart() -> None:
@@ -48,21 +52,24 @@ def test_groups_of_one_target_with_different_reasons_stay_apart() -> None:
         return {"group": name, "route": "orders", "target": "erp", "count": count, "first": first, "last": first}
 
     one, two = [group("g1", 2, "2026-01-02"), group("g2", 1, "2026-01-03")], [group("g1", 3, "2026-01-01")]
-    found = merge_values([{"groups": one}, {"groups": two}])["groups"]
+    found = merged("/held/{kind}", [{"groups": one}, {"groups": two}])["groups"]
     assert found == [{**group("g1", 5, "2026-01-01"), "last": "2026-01-02"}, group("g2", 1, "2026-01-03")]
 
 
 def test_a_limit_applies_to_the_merged_result() -> None:
     rows = [[{"id": f"{name}{n}", "accepted": f"{n}"} for n in range(3)] for name in "ab"]
     found = [MemberResponse(name, 200, {"messages": rows[at]}) for at, name in enumerate("ab")]
-    assert [row["id"] for row in merge_responses(found, limit="2")[1]["messages"]] == ["b2", "a2"]
+    assert [row["id"] for row in merge_responses(find_endpoint("GET", "/messages"), found, limit=2)[1]["messages"]] == [
+        "b2",
+        "a2",
+    ]
 
 
 def test_each_node_finds_its_own_place_in_the_next_page() -> None:
     one, two = question.format_cursor("g-1", (12, 7)), question.format_cursor("g-2", (500, 0))
-    after = merge_values([{"after": one}, {"after": None}, {"after": two}])["after"]
+    after = merged("/held/{kind}/show", [{"after": one}, {"after": None}, {"after": two}])["after"]
     assert question.parse_cursor({"after": after}, "g-1") == (12, 7)
     assert question.parse_cursor({"after": after}, "g-2") == (500, 0)
     assert question.parse_cursor({"after": after}, "g-3") is None, "it has no more"
     assert question.parse_cursor({}, "g-3") == (0, 0)
-    assert merge_values([{"after": None}, {"after": None}])["after"] is None
+    assert merged("/held/{kind}/show", [{"after": None}, {"after": None}])["after"] is None

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY
 from support.http_peer import answer, peer
+from support.merging import merged
 from support.order_bus import command, count_rows, open_bus, prune_after, rewrite_in_version_11
 from support.waiting import until
 
 from esb import Incoming
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages import body_search, search
 from esb.admin.monitoring.journal import list_actions
@@ -119,7 +119,7 @@ async def test_pages_of_two_stores_leave_no_message_out(tmp_path: Path, query: s
         sent = [await send(bus, "7", "file7") for bus in (one, other, one, other, one)]
         found, before = [], ""
         while before is not None:
-            page = merge_values([await ask(bus, q=query, limit=2, before=before) for bus in (one, other)])
+            page = merged("/search", [await ask(bus, q=query, limit=2, before=before) for bus in (one, other)])
             found, before = [*found, *(item["id"] for item in page["found"])], page["before"]
     assert found == sent[::-1]
 
@@ -158,7 +158,7 @@ async def test_a_search_that_runs_out_of_time_says_so(tmp_path: Path, monkeypatc
         assert (response["found"], response["incomplete"]) == ([], True)
     with pytest.raises(AssertionError, match="the search ran out of time"):
         await command(tmp_path, "messages", "search", "eil")
-    assert merge_values([{**response, "incomplete": False}, response])["incomplete"]
+    assert merged("/search", [{**response, "incomplete": False}, response])["incomplete"]
 
 
 async def test_a_search_without_a_hit_says_so(tmp_path: Path) -> None:
@@ -277,7 +277,7 @@ async def test_a_search_in_the_bodies_of_two_stores_goes_on_where_it_was_cut(
         pages, before = [], ""
         while before is not None:
             pages.append(
-                merge_values([await ask(bus, q="nail", limit=2, before=before, **BODIES) for bus in (one, other)])
+                merged("/search", [await ask(bus, q="nail", limit=2, before=before, **BODIES) for bus in (one, other)])
             )
             before = pages[-1]["before"]
     assert [item["id"] for page in pages for item in page["found"]] == [*sent[:2], *sent[4:]][::-1]

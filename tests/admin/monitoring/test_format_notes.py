@@ -17,6 +17,7 @@ from esb.admin.api.merge_responses import MemberResponse, merge_responses
 from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import Replanner
+from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.health import MAX_FORMAT_PROBLEMS, read_readiness
 from esb.admin.monitoring.status import read_status
 from esb.cli.check import check_config
@@ -139,7 +140,7 @@ async def test_the_problems_of_several_workers_become_one() -> None:
         async with running() as bus:
             await bus.send("orders", ODD)
             responses.append(MemberResponse(f"worker {number}", 200, await status_of(bus)))
-    assert len(list_problems(merge_responses(responses)[1])) == 1
+    assert len(list_problems(merge_responses(find_endpoint("GET", "/status"), responses)[1])) == 1
 
 
 async def test_the_number_of_problems_is_bounded() -> None:

@@ -14,10 +14,10 @@ from aiohttp.test_utils import TestClient, TestServer
 from support import log_source
 from support.http_peer import peer
 from support.log_source import change_log
+from support.merging import merged
 from support.waiting import until
 
 from esb.admin.api.http_api import AdminApi
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring import lag_meter as source_lag
 from esb.admin.monitoring.lag_meter import SourceLags
@@ -128,9 +128,9 @@ def test_the_lag_of_several_members_is_not_added_up() -> None:
     def status(lag: int | None, error: str = "") -> Any:
         return {"lags": [{"name": "orders", "route": "orders", "lag": lag, "catch_up_s": lag, "error": error}]}
 
-    assert merge_values([status(None), status(40), status(None, "refused"), status(38)]) == status(40)
-    assert merge_values([status(None), status(0)]) == status(0)
-    assert merge_values([status(None), status(None, "refused")]) == status(None, "refused")
+    assert merged("/status", [status(None), status(40), status(None, "refused"), status(38)]) == status(40)
+    assert merged("/status", [status(None), status(0)]) == status(0)
+    assert merged("/status", [status(None), status(None, "refused")]) == status(None, "refused")
 
 
 @pytest.mark.parametrize("source", ["", CLOSED], ids=["open", "closed"])

@@ -12,6 +12,7 @@ from support.command_bus import CommandBus
 
 from esb.admin.api.merge_responses import MemberResponse, merge_responses
 from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
@@ -70,7 +71,7 @@ def test_a_count_that_two_workers_have_is_not_shown_as_their_total(status: Any) 
         problem = {"component": "restore", "state": "down", "reason": f"{count} deliveries wait"}
         return MemberResponse(f"worker {worker}", 200, {"problems": [problem]})
 
-    status |= merge_responses([respond(1, 15), respond(2, 15), respond(3, 9)])[1]
+    status |= merge_responses(find_endpoint("GET", "/status"), [respond(1, 15), respond(2, 15), respond(3, 9)])[1]
     assert list(list_problems(status)) == [
         "! restore is down at each of worker 1, worker 2: 15 deliveries wait",
         "! restore is down at worker 3: 9 deliveries wait",

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from lxml import html
+from support.merging import merged
 from support.page_bus import PageBus, open_page_bus
 
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.store.route_figures import read_oldest_open
 from esb.clock import VirtualClock
 from esb.features.page import formats
@@ -118,7 +118,7 @@ async def test_the_curve_has_each_minute_of_half_an_hour_also_for_messages_of_ot
     async with open_bus(tmp_path) as bus:
 
         async def read_series(kind: str, name: str, workers: int = 1) -> list[int]:
-            traffic = merge_values([json.loads(await bus.text("/traffic"))] * workers)
+            traffic = merged("/traffic", [json.loads(await bus.text("/traffic"))] * workers)
             (entry,) = [item for item in traffic[kind] if item["name"] == name]
             return list(read_rates(entry, bus.harness.bus.clock.now()).series)
 

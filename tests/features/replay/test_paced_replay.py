@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import discard_held, edit_held, list_held, release_held
@@ -225,7 +224,9 @@ async def test_an_item_discarded_or_released_during_a_replay_is_not_sent_by_the_
 
 def test_a_replay_of_several_stores_runs_while_any_of_them_does() -> None:
     def merged(*phases: str) -> Any:
-        return merge_values([{"replays": [{"name": "one", "phase": phase, "left": 1}]} for phase in phases])["replays"]
+        return merged("/replays", [{"replays": [{"name": "one", "phase": phase, "left": 1}]} for phase in phases])[
+            "replays"
+        ]
 
     assert merged("done", "running", "failed") == [{"name": "one", "phase": "running", "left": 3}]
     assert merged("done", "failed")[0]["phase"] == "failed"

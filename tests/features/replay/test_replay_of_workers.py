@@ -15,6 +15,7 @@ from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.waiting import until
 
+from esb.admin.endpoints import find_endpoint
 from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.workers.workers_api import WorkersClient
 
@@ -80,13 +81,13 @@ async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) ->
         workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
 
         async def call(method: str, path: str, **fields: Any) -> Any:
-            return (await workers.request(method, path, json.dumps(fields).encode() if fields else b""))[1]
+            return (await workers.request(find_endpoint(method, path), fields))[1]
 
         async def are_dead() -> bool:
-            return len((await call("GET", "/held/dead"))["deliveries"]) == 4
+            return len((await call("GET", "/held/{kind}", kind="dead"))["deliveries"]) == 4
 
         async def has_ended() -> bool:
-            return (await call("GET", "/replays/slow"))["phase"] != "running"
+            return (await call("GET", "/replays/{name}", name="slow"))["phase"] != "running"
 
         async with bus.running_beside("--workers", "2"):
             for worker in "1122":
@@ -94,6 +95,6 @@ async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) ->
             await until(are_dead)
             await call("POST", "/replays", name="slow", kind="dead", all=True, rate="1/d", wait="1h")
             await until(has_ended)
-            run = await call("GET", "/replays/slow")
+            run = await call("GET", "/replays/{name}", name="slow")
     assert (run["phase"], len(run["failed"])) == ("failed", 1)
     assert run["left"] >= 2

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 from click.testing import CliRunner
+from support.merging import merged
 
 from esb import Incoming
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store_access import writable_access
@@ -123,7 +123,7 @@ async def test_the_reports_of_two_nodes_add_up(printed: Printer):
         for body in ('{"total": 500}', '{"total": 9999}'):
             await other.send("orders", body)
         await other.settled()
-        lines = printed(merge_values([await report(one), await report(other)]))
+        lines = printed(merged("/report", [await report(one), await report(other)]))
     assert {"orders 6 0 0 0 1 1 1 0 0 50 %", "bank 10 s within 30 s within 30 s", "Cases never hit: none"} <= set(lines)
 
 
@@ -167,7 +167,7 @@ async def test_incidents_count_once_for_all_workers_with_their_time_to_resolve(p
         }
         await bus.bus.store.write(partial(save_incidents, incidents=incidents))
         response = await report(bus, "24h")
-    lines = printed(merge_values([response, response]))
+    lines = printed(merged("/report", [response, response]))
     assert [line.split(" ", 2)[2] for line in lines if line.startswith("target.erp")] == [
         "still open down", "3 h down", "1 h down",
     ]  # fmt: skip

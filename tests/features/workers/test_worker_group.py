@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some
+from support.merging import merged
 
-from esb.admin.api.merge_responses import merge_values
 from esb.features.workers.worker_group import WorkerGroup
 from esb.features.workers.workers_api import merge_metrics
 
@@ -42,7 +42,7 @@ def test_answers_are_summed_joined_and_held_together() -> None:
         "targets": [{"name": "erp", "waiting": 2, "oldest": "2026-01-01"}], "problems": [{"component": "c", "reason": "r"}],
         "balanced": True,
     }  # fmt: skip
-    assert merge_values([one, two]) == {
+    assert merged("/status", [one, two]) == {
         "bus": "x", "accepting": False,
         "routes": [{"name": "a", "accepted": 7, "states": {"done": 3, "dead": 1}, "paused": "why"}],
         "targets": [{"name": "erp", "waiting": 3, "oldest": "2026-01-01"}],
@@ -53,7 +53,11 @@ def test_answers_are_summed_joined_and_held_together() -> None:
 def test_messages_of_all_workers_are_sorted_by_time_and_not_merged() -> None:
     rows = [{"id": "a", "accepted": "1", "route": "x"}, {"id": "b", "accepted": "3", "route": "x"}]
     other = [{"id": "c", "accepted": "2", "route": "x"}]
-    assert [row["id"] for row in merge_values([{"messages": rows}, {"messages": other}])["messages"]] == ["b", "c", "a"]
+    assert [row["id"] for row in merged("/messages", [{"messages": rows}, {"messages": other}])["messages"]] == [
+        "b",
+        "c",
+        "a",
+    ]
 
 
 def test_metrics_of_all_workers_carry_their_label_and_a_family_is_listed_once() -> None:

@@ -14,8 +14,9 @@ from support.nodes import PLAIN, Node, controlled, group
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, until
 
+from esb.admin.control_bus import create_control_bus
 from esb.features.cluster.rabbitmq.interfaces import ControlMessage
-from esb.features.replay.replay_members import has_failed_elsewhere
+from esb.features.replay.job import has_failed_elsewhere
 
 
 def known(node: Node) -> dict[str, bool]:
@@ -120,8 +121,8 @@ async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbi
         again = await one.send("{}")
         await until(lambda: _is_dead(one, again.id))
         await one.ask("/replays", name="fails", kind="dead", all=True, wait="1h")
-        await until(lambda: has_failed_elsewhere(two.bus, "fails"))
-        assert not await has_failed_elsewhere(two.bus, "both")
+        await until(lambda: has_failed_elsewhere(create_control_bus(two.bus), "fails"))
+        assert not await has_failed_elsewhere(create_control_bus(two.bus), "both")
 
 
 async def _is_dead(node: Node, uid: str) -> bool:

@@ -18,12 +18,12 @@ import aiohttp
 import pytest
 import schemathesis
 from support.bus_process import ESB, BusProcess
+from support.merging import merged
 from support.ports import free_port
 from support.soap_lab import UPLOAD, between, envelope
 from support.waiting import until
 
 from esb import Reply
-from esb.admin.api.merge_responses import merge_values
 from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access
 from esb.auth.auths import new_key
@@ -184,7 +184,7 @@ async def test_the_report_names_who_calls_which_version_and_adds_up_over_workers
         client.bus.clock.advance(86_400)
         await client.post("/v1/orders")
         report = await client.report()
-    rows = list_callers(merge_values([report, report]))
+    rows = list_callers(merged("/report", [report, report]))
     assert [[*row[:3], row[3].partition("-")[0], *row[4:6]] for row in rows] == [
         ["route.orders POST /v1/orders", "", "2030-03-31", "ann", 2, 2],
         ["route.invoices POST /invoices", "invoice@1", "2030-06-30", "bob", 2, 0],
