@@ -68,26 +68,6 @@ class OnBehalf(TypedDict, total=False):
 # Monitoring
 
 
-class QualityRequest(TypedDict, total=False):
-    days: Count
-
-
-class AcceptDriftRequest(Action):
-    route: str
-
-
-class ReportRequest(TypedDict, total=False):
-    since: str
-
-
-class AlertsRequest(TypedDict, total=False):
-    all: Flag
-
-
-class TestAlertRequest(Action):
-    channel: str
-
-
 class JournalRequest(Limited, total=False):
     who: str
     what: str

@@ -33,7 +33,7 @@ def _shows_component(limit: Limit, component: str) -> bool:
     return limit.shows_target(name) if kind == "target" else component in ("bus", "store")
 
 
-def _shows_incident(limit: Limit, incident: Fields) -> bool:
+def shows_incident(limit: Limit, incident: Fields) -> bool:
     """The text of an incident at a shared target may name the other routes."""
     kind, _, name = incident["subject"].partition(".")
     return _shows_component(limit, incident["subject"]) and (
@@ -41,7 +41,7 @@ def _shows_incident(limit: Limit, incident: Fields) -> bool:
     )
 
 
-def _of_routes(limit: Limit, entries: list[Fields], field: str = "name") -> list[Fields]:
+def of_routes(limit: Limit, entries: list[Fields], field: str = "name") -> list[Fields]:
     return [item for item in entries if item[field] in limit.routes]
 
 
@@ -61,17 +61,17 @@ async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {
         **_only(response, *_STATUS_FIELDS),
         **{name: [] for name in ("probes", "connections", "compared")},
-        **{name: _of_routes(limit, response[name]) for name in ("routes", "held")},
-        **{name: _of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
+        **{name: of_routes(limit, response[name]) for name in ("routes", "held")},
+        **{name: of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
         "targets": _of_targets(limit, response["targets"]),
         "problems": _of_components(limit, response["problems"], "component"),
-        "alerts": [{**item, "also": []} for item in response["alerts"] if _shows_incident(limit, item)],
+        "alerts": [{**item, "also": []} for item in response["alerts"] if shows_incident(limit, item)],
         "canary": None,
     }
 
 
 async def in_traffic(limit: Limit, request: Fields, response: Fields) -> Fields:
-    routes = _of_routes(limit, response["routes"])
+    routes = of_routes(limit, response["routes"])
     minutes: Counter[str] = Counter()
     for route in routes:
         minutes.update(route.get("minutes", {}))
@@ -95,20 +95,6 @@ async def in_summary(limit: Limit, request: Fields, response: Fields) -> Fields:
         "targets": [name for name in response["named"]["targets"] if limit.shows_target(name)],
     }
     return {"named": named, "held": dict(held)}
-
-
-async def in_alerts(limit: Limit, request: Fields, response: Fields) -> Fields:
-    incidents = [{**item, "also": []} for item in response["incidents"] if _shows_incident(limit, item)]
-    watched = [
-        name
-        for name, alert in limit.control.config.alerts.items()
-        if any(map(alert.spec.covers_route, limit.routes)) or any(map(limit.shows_target, alert.spec.targets))
-    ]
-    return {"incidents": incidents, "watched": sorted(watched)}
-
-
-async def in_quality(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**{name: _of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb quarantine list"}
 
 
 async def in_activity(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -173,7 +159,7 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
         item if limit.covers(limit.senders.get(item["target"], ())) else _only(item, "target", "waiting", "next")
         for item in _of_targets(limit, response["groups"], "target")
     ]
-    rounds = _of_routes(limit, response["rounds"], "route")
+    rounds = of_routes(limit, response["rounds"], "route")
     return {**_only(response, "deliveries", "messages"), "groups": groups, "rounds": rounds, "next": "esb status"}
 
 

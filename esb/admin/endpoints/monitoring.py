@@ -1,4 +1,4 @@
-"""Endpoints for the state and the figures of a bus, its alerts, its journal and its log."""
+"""Endpoints for the state and the figures of a bus, its journal and its log."""
 
 from __future__ import annotations
 
@@ -19,10 +19,6 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.summary import read_summary
 from esb.admin.monitoring.system_view import show_system
 from esb.admin.monitoring.traffic import read_graph, read_traffic
-from esb.features.alerts.endpoints import list_alerts, send_test
-from esb.features.alerts.figures import read_figures
-from esb.features.quality.endpoints import accept_drift, score_routes
-from esb.features.report.endpoints import report_period
 
 
 def _name_members(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
@@ -89,46 +85,6 @@ MONITORING_ENDPOINTS: Final = (
     ),
     Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, ask="one"),
     Endpoint(method="GET", path="/account", about="Checks the accounting", handler=check_accounting),
-    Endpoint(
-        method="GET",
-        path="/quality",
-        about="The data quality of each route, by rule and by day",
-        handler=score_routes,
-        scope=scopes.SEE_QUALITY,
-        request=requests.QualityRequest,
-    ),
-    Endpoint(
-        method="GET",
-        path="/report",
-        about="Volume, failures, causes, delays, cases, incidents and callers since a time or a duration",
-        handler=report_period,
-        request=requests.ReportRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/quality/agree",
-        about="Accepts the reported changes in the messages of a route as normal",
-        handler=accept_drift,
-        scope=scopes.EDIT_ROUTE,
-        request=requests.AcceptDriftRequest,
-    ),
-    Endpoint(
-        method="GET",
-        path="/alerts",
-        about="The open incidents of the alerts; with all the resolved ones too",
-        handler=list_alerts,
-        scope=scopes.SEE_ALERTS,
-        request=requests.AlertsRequest,
-    ),
-    Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
-    Endpoint(
-        method="POST",
-        path="/alerts/test",
-        about="Sends a test notification to a channel",
-        handler=send_test,
-        request=requests.TestAlertRequest,
-        ask="one",
-    ),
     Endpoint(
         method="GET",
         path="/actions",

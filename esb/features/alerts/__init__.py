@@ -7,11 +7,13 @@ Begin with `watcher.py`.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.admin.endpoints import Endpoint
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
@@ -22,3 +24,10 @@ def esb_pages() -> PagePart:
     from esb.features.alerts.pages import PAGE_PART
 
     return PAGE_PART
+
+
+@hook
+def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.alerts.endpoints import ENDPOINTS
+
+    return ENDPOINTS

@@ -1,18 +1,19 @@
 """Endpoints for data quality: accepted, refused and quarantined messages of each route by day, and drift."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypedDict
 
+from esb.admin.access.own_entries import of_routes
+from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import (
     Identity,
 )
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
-from esb.admin.request_types import AcceptDriftRequest, QualityRequest
+from esb.admin.request_types import Action, Count
 from esb.admin.serializers import NamedCount, NamedTime, WithNext, format_time
 from esb.config.model import RouteSpec
 from esb.engine.store.journal_chain import log_action
@@ -23,6 +24,14 @@ from esb.message.source_names import source_name
 
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
+
+
+class QualityRequest(TypedDict, total=False):
+    days: Count
+
+
+class AcceptDriftRequest(Action):
+    route: str
 
 
 class Figures(TypedDict):
@@ -167,3 +176,27 @@ def _figures(count: Callable[[str], int]) -> Figures:
         "accepted": count("accepted"), "refused": count("refused"), "quarantined": count("quarantined"),
         "repaired": count("repaired"), "duplicates": count("duplicates"), "items": count("items"),
     }  # fmt: skip
+
+
+async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
+    return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb quarantine list"}
+
+
+ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/quality",
+        about="The data quality of each route, by rule and by day",
+        handler=score_routes,
+        scope=RouteScope(("see",), keep=_keep_own),
+        request=QualityRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/quality/agree",
+        about="Accepts the reported changes in the messages of a route as normal",
+        handler=accept_drift,
+        scope=scopes.EDIT_ROUTE,
+        request=AcceptDriftRequest,
+    ),
+)

@@ -1,1 +1,18 @@
 """The report on a period: volume, failures, causes and delays."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.admin.endpoints import Endpoint
+
+
+@hook
+def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.report.endpoints import ENDPOINTS
+
+    return ENDPOINTS

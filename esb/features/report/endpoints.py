@@ -1,15 +1,13 @@
 """The endpoint for the report of a period. Each number is a sum, so that the responses of workers and nodes add up."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypedDict
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import BadRequest, parse_time
-from esb.admin.request_types import ReportRequest
 from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
 from esb.engine.ingress.source_runner import sources_of
@@ -31,6 +29,10 @@ from esb.plugin.option_types import Duration
 DEFAULT_PERIOD: Final = "7d"
 BUCKET_NAMES: Final = (*map(str, DELAY_BOUNDS_S), "inf")
 """The keys of `delays`: the upper bound in seconds of the deliveries that each one counts."""
+
+
+class ReportRequest(TypedDict, total=False):
+    since: str
 
 
 class RouteReport(TypedDict):
@@ -246,3 +248,14 @@ def _target_json(name: str, found: PeriodFigures) -> TargetReport:
         "delays": {BUCKET_NAMES[number]: count for number, (count, _) in delays.items()},
         "seconds": sum(seconds for _, seconds in delays.values()),
     }
+
+
+ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/report",
+        about="Volume, failures, causes, delays, cases, incidents and callers since a time or a duration",
+        handler=report_period,
+        request=ReportRequest,
+    ),
+)
