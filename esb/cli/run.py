@@ -42,7 +42,7 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys,
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.features.alerts.watcher import run_alerts
 from esb.features.canary import canary_control
-from esb.features.drafts.applying import close_interrupted
+from esb.features.drafts.startup import close_interrupted
 from esb.features.page.commands import announce_page
 from esb.features.tables.table_changes import restore_stored
 from esb.features.tables.upkeep import keep_tables

@@ -42,7 +42,8 @@ from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
-from esb.features.workers.other_stores import import_drafts, import_history, import_holds
+from esb.features.drafts.startup import import_drafts
+from esb.features.workers.other_stores import import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 
 log = logging.getLogger("esb.config")

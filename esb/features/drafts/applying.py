@@ -26,7 +26,7 @@ from esb.engine.reload import build_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
-from esb.features.drafts.draft import delete_draft, is_admin, name_of, read_all, read_draft, save_draft
+from esb.features.drafts.draft import delete_draft, is_admin, name_of, read_draft, save_draft
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
 
@@ -106,15 +106,6 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     elif draft.revision == draft.written_revision:  # a later edit stays
         await delete_draft(control, draft)
     return {"applied": is_running, "hash": config.hash, "waiting": []}
-
-
-async def close_interrupted(control: ControlBus) -> None:
-    """At a start: deletes the drafts that were written before the bus ended, and that run now."""
-    for item in await read_all(control):
-        if item.revision == item.written_revision:
-            draft = await read_draft(control, {"draft": item.id})
-            if control.config.file_texts.get(draft.file) == draft.written:
-                await delete_draft(control, draft)
 
 
 async def apply_draft(control: ControlBus, request: DraftApplyRequest) -> AppliedDraft:

@@ -17,7 +17,6 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import StoreError, StoreLocked
-from esb.features.drafts import draft_transfer
 from esb.features.erasure.store import holds
 from esb.features.erasure.store.holds import Hold
 
@@ -94,21 +93,3 @@ def _read_other_histories(
         except StoreError as error:
             log.warning("the history in %s cannot be read: %s", store, error)
     return [later, *signed]
-
-
-async def import_drafts(bus: Bus) -> None:
-    """The first worker takes over the drafts and the changed rows from the time when the bus had no workers."""
-    workers = bus.cluster.workers
-    if workers.own_folder is None or workers.number != 1 or await bus.store.query(draft_transfer.is_imported):
-        return
-
-    def read(folder: Path) -> draft_transfer.Records:
-        with open_reader(folder) as reader:
-            return reader.query(draft_transfer.read_records)
-
-    retired = max((workers.folder / RETIRED_FOLDER).glob("0-*"), default=None)
-    if (folder := find_stores(workers.folder).get(0, retired)) is not None:
-        try:
-            await bus.store.write(partial(draft_transfer.import_records, records=await asyncio.to_thread(read, folder)))
-        except StoreError as error:
-            bus.services.health("drafts", "degraded", f"the drafts in {folder} are not taken over: {error}")

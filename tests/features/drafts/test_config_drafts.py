@@ -24,6 +24,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.config.stored_tables import StoredTable, stored_path, version_of
 from esb.errors import Busy
 from esb.features.drafts import applying
+from esb.features.drafts.startup import close_interrupted
 
 SIGNED = CONFIG + '[bus]\napprove = 1\napprovers = "signers"\n[auth.signers]\napi-key = "file:keys"\n'
 KEYS = f"sam, {hashlib.sha256(key_of('sam')[4:].encode()).hexdigest()}, sam\n"
@@ -226,7 +227,7 @@ async def test_a_start_closes_the_draft_whose_apply_was_interrupted(tmp_path: Pa
         other = await api.edit()
         await api("write", **await api.planned(seen(await api.submit())), reason="agreed")
     async with open_page_bus(tmp_path, (tmp_path / "routes.toml").read_text()) as bus:
-        await applying.close_interrupted(create_control_bus(bus.harness.bus))
+        await close_interrupted(create_control_bus(bus.harness.bus))
         assert [seen(item) for item in (await Api(bus.client)("/drafts"))["drafts"]] == [other]
         audit = await bus.client.get("/ui/audit", headers=bearer("ada"))
         assert "New route acme by erika; agreed" in await audit.text()
@@ -239,7 +240,7 @@ async def test_an_edit_after_an_interrupted_apply_is_kept(tmp_path: Path) -> Non
         await api("write", **await api.planned(draft))
         await api("save", **seen(await api("show", **draft)), text="# later")
     async with open_page_bus(tmp_path, (tmp_path / "routes.toml").read_text()) as bus:
-        await applying.close_interrupted(create_control_bus(bus.harness.bus))
+        await close_interrupted(create_control_bus(bus.harness.bus))
         assert (await Api(bus.client)("show", **draft))["text"] == "# later"
 
 

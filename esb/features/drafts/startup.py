@@ -1,0 +1,65 @@
+"""The steps of a start: takes over the drafts of an earlier store, and closes those that were applied."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from esb.admin.control_bus import ControlBus
+from esb.engine.bus import Bus
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
+from esb.errors import StoreError
+from esb.features.drafts.draft import delete_draft, read_all, read_draft
+
+Records = Mapping[str, Sequence[Sequence[object]]]
+_COPIED: Final = ("draft", "table_change", "row_use")
+_MARK: Final = "imported"
+"""The id and kind of the draft that marks the import. A second import would bring discarded drafts back."""
+
+
+def is_imported(db: sqlite3.Connection) -> bool:
+    return db.execute("SELECT 1 FROM draft WHERE id = ?", (_MARK,)).fetchone() is not None
+
+
+def read_records(db: sqlite3.Connection) -> Records:
+    return {name: db.execute(f"SELECT * FROM {name}").fetchall() for name in _COPIED}
+
+
+def import_records(transaction: Transaction, records: Records) -> None:
+    transaction.db.execute("INSERT INTO draft VALUES (?, ?, 0, x'', x'')", (_MARK, _MARK))
+    for name, rows in records.items():
+        if rows:
+            transaction.db.executemany(f"INSERT OR IGNORE INTO {name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+
+
+async def import_drafts(bus: Bus) -> None:
+    """The first worker takes over the drafts and the changed rows from the time when the bus had no workers."""
+    workers = bus.cluster.workers
+    if workers.own_folder is None or workers.number != 1 or await bus.store.query(is_imported):
+        return
+
+    def read(folder: Path) -> Records:
+        with open_reader(folder) as reader:
+            return reader.query(read_records)
+
+    retired = max((workers.folder / RETIRED_FOLDER).glob("0-*"), default=None)
+    if (folder := find_stores(workers.folder).get(0, retired)) is not None:
+        try:
+            await bus.store.write(partial(import_records, records=await asyncio.to_thread(read, folder)))
+        except StoreError as error:
+            bus.services.health("drafts", "degraded", f"the drafts in {folder} are not taken over: {error}")
+
+
+async def close_interrupted(control: ControlBus) -> None:
+    """At a start: deletes the drafts that were written before the bus ended, and that run now."""
+    for item in await read_all(control):
+        if item.revision == item.written_revision:
+            draft = await read_draft(control, {"draft": item.id})
+            if control.config.file_texts.get(draft.file) == draft.written:
+                await delete_draft(control, draft)
