@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.hooks import call_hook, esb_cli
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
     from esb.config.model import Config
 
 
@@ -28,6 +29,8 @@ class CliPart(Struct, frozen=True, kw_only=True):
     """Called by `esb run` before it reads the configuration, but not in each worker."""
     announce: Callable[[Config], Awaitable[None]] = _announce_nothing
     """Logs further lines after `esb run` has said that the bus runs."""
+    render_status: Callable[[Path | None, BusStatus], str] | None = None
+    """Makes the HTML of `esb status --html` from the configuration file and the status."""
 
 
 def add_verbs(group: click.Group) -> None:

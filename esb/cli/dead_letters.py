@@ -11,6 +11,7 @@ import click
 
 from esb.admin.messages.message_words import format_failure
 from esb.admin.messages.next_steps import next_list_command
+from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.message_names import print_with_names, typed_file
@@ -26,7 +27,6 @@ from esb.cli.selection import (
 )
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
-from esb.features.replay.verbs import replay_command
 from esb.redaction import printable
 
 
@@ -40,8 +40,9 @@ def dead_letter_group(kind: str, about: str) -> click.Group:
         context.obj = file
 
     builders = [list_command, show_command, release_command, discard_command, edit_command, export_command]
-    for command in [*builders, replay_command, *([waive_command] if kind == "quarantine" else [])]:
+    for command in [*builders, *([waive_command] if kind == "quarantine" else [])]:
         group.add_command(command(kind))
+    add_verbs(group)
     return group
 
 

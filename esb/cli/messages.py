@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from esb.admin.messages.message_words import MADE_WORDS, format_case, format_decision, format_failure, left_out_parts
+from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import read_message
 from esb.cli.options import config_option, json_option, table_options, unmask_option
@@ -18,7 +19,6 @@ from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
-from esb.features.replay.verbs import replay_messages
 from esb.redaction import printable
 
 MAX_CASES = 12
@@ -270,4 +270,4 @@ def _print_delivery(row: Any) -> None:
         print_line(f"   {row['ended']}  {row['state']}: {row['reason']}")
 
 
-messages.add_command(replay_messages)
+add_verbs(messages)

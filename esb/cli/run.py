@@ -43,8 +43,6 @@ from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.features.alerts.watcher import run_alerts
 from esb.features.canary import canary_control
 from esb.features.drafts.startup import close_interrupted
-from esb.features.page.commands import announce_page
-from esb.features.tables.table_changes import restore_stored
 from esb.features.tables.upkeep import keep_tables
 from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
@@ -98,7 +96,6 @@ def run(
     if place is not None and worker is None:
         for part in call_hook(esb_cli):
             part.before_load(data_folder(place))
-        restore_stored(data_folder(place))
     last_good = load_last_good(place) if again else None
     config, registry, notice = _select_config(place, use_last_good) if last_good is None else (*last_good, "")
     changes: list[Callable[[Config], Config]] = []
@@ -334,7 +331,6 @@ async def _run_bus(
         )  # fmt: skip
         if group is None:
             log.info("sources: %s", describe_inputs(config))
-        await announce_page(config)
         for part in call_hook(esb_cli):
             await part.announce(config)
         log.info("next: esb status")

@@ -11,13 +11,14 @@ import click
 
 from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.client import call_api
-from esb.cli.local_time import current_zone, format_age
+from esb.cli.local_time import format_age
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.sources import describe_lag
 from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
 from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
+from esb.hooks import call_hook, esb_cli
 
 
 @click.command(epilog="Example: esb status --json")
@@ -42,11 +43,10 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_
 
 
 def _render_html(file: Path | None, response: Any) -> str:
-    from esb.features.page.commands import render_status_file
-
-    held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
-    recounted = {**response, "totals_balance": call_api(file, "GET", "/account")["balanced"]}
-    return render_status_file(recounted, call_api(file, "GET", "/traffic"), held, current_zone())
+    for part in call_hook(esb_cli):
+        if part.render_status is not None:
+            return part.render_status(file, response)
+    raise CommandError("--html needs the web page, which this installation lacks", 2)
 
 
 def _print_status(response: Any) -> None:

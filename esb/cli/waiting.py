@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.operate import print_due
@@ -14,7 +15,6 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.status import print_open_groups
 from esb.cli.terminal import print_line
-from esb.features.replay.verbs import replan_waiting
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")
@@ -60,7 +60,7 @@ def _print_waiting(response: Any) -> None:
     print_open_groups(response)
 
 
-waiting.add_command(replan_waiting)
+add_verbs(waiting)
 
 
 @waiting.command("now", epilog="Example: esb waiting now erp")

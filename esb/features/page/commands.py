@@ -1,38 +1,43 @@
-"""`esb page`: prints a link that opens the web page. `esb run` shows one too."""
+"""`esb page`: prints a link that opens the web page. `esb run` shows one too. `esb status --html` prints the
+overview as one file."""
 
 from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Mapping
-from datetime import tzinfo
 from pathlib import Path
 from time import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from esb.admin.api.addresses import LINK_PATH, page_address
 from esb.admin.serializers import to_plain
 from esb.cli.client import call_api, call_http
+from esb.cli.local_time import current_zone
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response
 from esb.cli.terminal import current_user, print_line
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.features.page.figures import Values, build_overview
+from esb.features.page.figures import build_overview
 from esb.features.page.rendering import read_static_files, render
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
 
 log = logging.getLogger("esb")
 
 START_WAIT_S = 5.0
 
 
-def render_status_file(status: Values, traffic: Values, held: Mapping[str, Any], zone: tzinfo) -> str:
-    """HTML with its style sheet and without scripts. `held` has the response of `/held/{kind}` for each kind."""
-    now = time()
-    overview = build_overview(to_plain(status), traffic, {kind: found["groups"] for kind, found in held.items()}, now)
+def render_status_file(file: Path | None, status: BusStatus) -> str:
+    """HTML with its style sheet and without scripts."""
+    held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
+    recounted = to_plain({**status, "totals_balance": call_api(file, "GET", "/account")["balanced"]})
+    traffic, now = call_api(file, "GET", "/traffic"), time()
+    overview = build_overview(recounted, traffic, {kind: found["groups"] for kind, found in held.items()}, now)
     style = read_static_files()["style.css"].decode()
-    return render("status_file.html", now=now, zone=zone, overview=overview, held=held, style=style)
+    return render("status_file.html", now=now, zone=current_zone(), overview=overview, held=held, style=style)
 
 
 @click.command(epilog="Example: esb page")

@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    import click
+
     from esb.admin.endpoints import Endpoint
+    from esb.cli.cli_part import CliPart
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
@@ -26,3 +29,16 @@ def esb_pages() -> PagePart:
     from esb.features.replay.pages import PAGE_PART
 
     return PAGE_PART
+
+
+@hook
+def esb_cli() -> CliPart:
+    from esb.cli.cli_part import CliPart
+
+    return CliPart(verbs=_list_verbs)
+
+
+def _list_verbs(group: str) -> Sequence[click.Command]:
+    from esb.features.replay.verbs import list_verbs
+
+    return list_verbs(group)

@@ -1,4 +1,4 @@
-"""`dead replay --through`, `messages replay` and `waiting replay`: plans deliveries again, shows the result, and lets
+"""`dead replay`, `messages replay` and `waiting replay`: plans deliveries again, shows the result, and lets
 the bus send it at a growing rate."""
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.dry_run.failed_deliveries import check_runs
-from esb.admin.request_parsing import selection_command
+from esb.admin.request_parsing import KINDS, selection_command
 from esb.cli.client import call_api, load_reachable_config, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times, with_local_times
@@ -200,6 +200,13 @@ def replan_waiting(
     run_replay(
         file or context.obj, request, ReplayOptions(through, diff, "", "", why), as_json, f"esb waiting replay {target}"
     )
+
+
+def list_verbs(group: str) -> list[click.Command]:
+    """The verb `replay` of a group of commands, if it has one."""
+    if group in KINDS:
+        return [replay_command(group)]
+    return {"messages": [replay_messages], "waiting": [replan_waiting]}.get(group, [])
 
 
 def run_replay(

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.cli.cli_part import CliPart
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page", "replay", "drafts")
@@ -33,3 +35,16 @@ def esb_pages() -> PagePart:
         held_notice=pages.show_missing_of_message,
         route_facts=pages.link_tables_of_route,
     )
+
+
+@hook
+def esb_cli() -> CliPart:
+    from esb.cli.cli_part import CliPart
+
+    return CliPart(before_load=_restore_stored)
+
+
+def _restore_stored(data_folder: Path) -> None:
+    from esb.features.tables.table_changes import restore_stored
+
+    restore_stored(data_folder)
