@@ -56,12 +56,10 @@ from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison
 from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.sender_digests import SenderDigests
-from esb.features.shadow.shadow_comparison import ShadowComparer, compared_targets
 from esb.features.tables.row_uses import RowUses
 from esb.features.workers.rpc_server import AllWorkers, RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_open, esb_slots
-from esb.message.diff import answer_reader
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -115,7 +113,6 @@ class Bus:
             workers=workers, pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,
             on_notice=self.pauses.apply_notice, staged=staged,
         )  # fmt: skip
-        services.counters = self.cluster.counters.ask
         membership = self.cluster.membership
         self.pauses.store, self.pauses.find_notice = membership, membership.member_list.active_notice
         relay.on_key_request = self.cluster.wake_key_requests
@@ -149,6 +146,7 @@ class Bus:
             pending_replies=self.pending_replies,
             replies=self.replies,
             policies=self.policies,
+            keep_answer=slots.keep_answer,
             keeps_sent=lambda route: keeps_sent(self.config, route),
             enqueue=relay.enqueue,
             on_reply=self.staged.request_reply.on_outcome,
@@ -183,18 +181,13 @@ class Bus:
         key = load_key(config.data_folder) or b""
         self.drift_detector = DriftDetector(stage, self.planners.current, key)
         self.sender_digests = SenderDigests(store, clock, self.inbound.acceptor_for_bus)
-        self.shadow_comparer = ShadowComparer(
-            store,
-            answer_reader(services.codec),
-            lambda: build_mask(self.config, secrets=services.secrets),
-            lambda: compared_targets(self.config),
-        )
         self.erasures = Erasures(store, RunningParts(self.outbound, self.staged))
         self.maintenance = self._make_maintenance()
 
         store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
         store.on_answer, store.on_responses = self.staged.request_reply.wake, stage.planning_wakeup.set
         store.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
+        store.set_slots(slots.on_settled, slots.prune)
         store.set_senders(Senders(self.replies))
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
@@ -230,7 +223,6 @@ class Bus:
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
             "deliveries of removed targets": self._park_orphans_unless_changing,
-            "the comparison of targets": self.shadow_comparer.compare,
             "canary results": self.canary.update,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
@@ -286,8 +278,6 @@ class Bus:
         start(self.cluster.membership.run(), name="membership")
         if self.store.cipher.is_on:
             start(KeyWatcher(self.running, self.store, self.tasks).run(), name="keys of the store")
-        start(self.cluster.counters.run(), name="counters")
-        start(self.cluster.counters.owner.run(), name="owner of the counters")
 
     async def start_features(self) -> None:
         """Runs the steps and starts the tasks that the hook `esb_open` has added."""

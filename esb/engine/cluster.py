@@ -30,7 +30,6 @@ from esb.engine.standalone import (
 from esb.engine.store.store import Store
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.counters.owner import CounterClient, CounterOwner, LocalOwner, WorkerOwner
 from esb.features.workers.message_forwarding import MessageForwarding
 from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership
@@ -65,22 +64,18 @@ class Cluster:
         self.node: AnyNode = StandaloneNode(store, clock, pending_replies, self.workers, self.ownership)
         member = local_member(store.node, config.hash, self.workers.own_folder)
         self.membership: AnyMembership = StandaloneMembership(member, store)
-        owner: CounterOwner = LocalOwner(store) if workers is None else WorkerOwner(store, workers)
         if config.bus.broker != "embedded":
             from esb.features.cluster.nodes.group_node import GroupNode
             from esb.features.cluster.nodes.topic_bridge import TopicBridge
-            from esb.features.counters.node_owner import NodeOwner
 
             node = GroupNode(config, store, services, clock, pending_replies, replies, enqueue)
             self.node = node
             self.membership = Membership(member, node.control_channel, store, clock, on_notice)
             node.share_state(self.membership, staged.set)
             self.topic_bridge = TopicBridge(node.server, node.topology, services.health, store)
-            owner = NodeOwner(store, node.broker, node.topology, self.membership)
         elif workers is not None:
             news = NewsSocket(workers.store_folder(workers.number))
             self.membership = Membership(member, news, store, clock, on_notice)
-        self.counters = CounterClient(owner, services.health)
         self.wake_key_requests = self.node.share_idempotency_keys(staged).wake
 
     @property

@@ -9,13 +9,18 @@ from typing import TypeVar
 from msgspec import Struct, field
 
 from esb.clock import Clock
-from esb.config.model import Config
+from esb.config.model import Config, TargetSpec
 from esb.engine.delivery.grouping import Grouping
+from esb.engine.delivery.lane_context import KeepAnswer
+from esb.engine.delivery.sender import SendWrapper
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
 from esb.engine.metrics import Counters
+from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.staged.stage_context import WrapStage
+from esb.engine.store.outbox.lifecycle import OnSettled
+from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 
@@ -58,6 +63,14 @@ class Slots(Struct, kw_only=True):
     """Stands around each step of the staged work on a stored message."""
     wrap_grouping: list[Callable[[Grouping], Grouping]] = []
     """Each stands around the attempts of a lane, which is then not pipelined."""
+    wrap_sender: Callable[[TargetSpec, BusServices], SendWrapper] = SendWrapper
+    """Makes the object that completes the deliveries of a lane just before they are sent."""
+    keep_answer: KeepAnswer = lambda row, state, receipt, reason: None
+    """Chooses the answers of targets that go with their outcome, also to the node that has the message."""
+    on_settled: list[OnSettled] = []
+    """Each is called in the transaction that ends a delivery with such an answer."""
+    prune: list[DeleteExpired] = []
+    """Each deletes a chunk of a feature's expired rows, in the transaction that deletes expired keys."""
 
 
 class Setup(Struct, frozen=True):

@@ -25,7 +25,6 @@ from esb.features.canary.endpoints import (
     start_canary,
     undo_canary,
 )
-from esb.features.shadow.endpoints import ComparedRequest, list_comparisons, reset_comparison
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
@@ -141,22 +140,6 @@ CONFIGURATION_ENDPOINTS: Final = (
         request=requests.SwitchRequest,
         ask="all_or_none",
         after_dry_run=lambda tried: {"table": tried.get("table")},
-    ),
-    Endpoint(
-        method="GET",
-        path="/compared",
-        payloads="partly",
-        payload_field="example",
-        about="The differences between the responses of new and old targets",
-        handler=list_comparisons,
-        request=ComparedRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/compared/forget",
-        about="Resets the counters of a compared target",
-        handler=reset_comparison,
-        request=requests.TargetAction,
     ),
     Endpoint(
         method="GET",

@@ -15,8 +15,6 @@ from esb.admin.operation.sources import list_sources, reset_source
 from esb.admin.operation.targets import probe_target, reclaim_deliveries, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
 from esb.features.cluster.endpoints import forget_node, list_nodes
-from esb.features.counters.acknowledgements import CloseAcksRequest, close_acknowledgements, list_acknowledgements
-from esb.features.counters.endpoints import SetCounterRequest, confirm_counters, list_counters, set_counter
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(
@@ -59,35 +57,6 @@ OPERATION_ENDPOINTS: Final = (
         about="Gives a subscription the events since a time (or the earliest) again",
         handler=replay_subscription,
         request=requests.ReplayEventsRequest,
-    ),
-    Endpoint(method="GET", path="/counters", about="The counters with their next numbers", handler=list_counters),
-    Endpoint(
-        method="POST",
-        path="/counters/set",
-        about="Sets the next number of a counter; `lower` allows one that was given before",
-        handler=set_counter,
-        request=SetCounterRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/counters/confirm",
-        about="Lets all counters continue as they are, after a restore or the loss of their node",
-        handler=confirm_counters,
-        request=requests.ActionWithReason,
-    ),
-    Endpoint(
-        method="GET",
-        path="/acks",
-        about="The interchanges that are refused, or wait for their acknowledgement",
-        handler=list_acknowledgements,
-        request=requests.Limited,
-    ),
-    Endpoint(
-        method="POST",
-        path="/acks/close",
-        about="Closes interchanges by their ids, or all refused and overdue ones of a target",
-        handler=close_acknowledgements,
-        request=CloseAcksRequest,
     ),
     Endpoint(
         method="POST",

@@ -14,8 +14,6 @@ from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.format_notes import format_reason, format_title
 from esb.features.cluster.cluster_status import dead_node_problems
-from esb.features.counters.acknowledgements import acknowledgement_problems
-from esb.features.counters.endpoints import counter_problems
 from esb.features.encryption.status import encryption_problems
 from esb.features.quality import field_profile
 from esb.hooks import call_hook, esb_status
@@ -71,8 +69,6 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await _drift_problems(control),
         *_format_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
-        *await counter_problems(control),
-        *await acknowledgement_problems(control),
     ]
 
 

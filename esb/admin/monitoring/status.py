@@ -24,9 +24,6 @@ from esb.admin.store import dead_letter_queries
 from esb.engine.store.outbox import accounting
 from esb.features.alerts.records import IncidentJson, channel_problems, incident_json, read_incidents
 from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, list_node_states
-from esb.features.shadow import shadow_answers
-from esb.features.shadow.endpoints import ComparisonCounts
-from esb.features.shadow.shadow_comparison import compared_targets
 from esb.hooks import call_hook, esb_status
 
 
@@ -49,6 +46,13 @@ class ProbeStatus(TypedDict):
 class Connections(TypedDict):
     name: Identity[str]
     open: int
+
+
+class ComparisonCounts(TypedDict):
+    name: Identity[str]
+    alike: int
+    differ: int
+    missed: int
 
 
 class HeldCounts(TypedDict):
@@ -111,7 +115,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "rounds": await control.backlog.list_open_groups(),
         "subscriptions": await list_lag(control.config, control.query, control.bus),
         "lags": list_source_lags(control),
-        "compared": await _comparison_figures(control),
+        "compared": [],
         "held": await _count_held(control),
     }
     for part in call_hook(esb_status):
@@ -138,16 +142,6 @@ def _canary_figures(control: ControlBus) -> CanaryFigures | None:
         "table": trial.config.hash, "state": trial.state, "same": counts["same"], "fails": counts["fails"],
         "differ": counts["differ"], "missed": counts["missed"],
     }  # fmt: skip
-
-
-async def _comparison_figures(control: ControlBus) -> list[ComparisonCounts]:
-    """The number of equal and of differing responses of new targets; `esb compare` has the details."""
-    known = await control.query(shadow_answers.read_totals)
-    return [
-        {"name": name, "alike": counts["alike"], "differ": counts["differ"], "missed": counts["missed"]}
-        for name in compared_targets(control.config)
-        if (counts := known.get(name))
-    ]
 
 
 def _connection_figures(control: ControlBus) -> list[Connections]:

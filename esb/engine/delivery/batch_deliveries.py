@@ -16,15 +16,14 @@ from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.delivery.flow_control import FlowControl
-from esb.engine.delivery.grouping import Batch, Result
+from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.lane_context import DeliveryQueue
 from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter, RefusedInBatch
-from esb.engine.delivery.sender import Sender
+from esb.engine.delivery.sender import Result, Sender, SendWrapper
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.records import AttemptRecord, Settlement
 from esb.engine.store.store import Store
 from esb.errors import ExpressionError
-from esb.features.counters.numbering import Numberer
 from esb.message.diff import TreeReader
 from esb.message.message import Delivery
 from esb.plugin.interfaces import BatchTarget, Program, Receipt
@@ -86,7 +85,7 @@ class BatchDeliveries:
         flow: FlowControl,
         clock: Clock,
         store: Store,
-        numberer: Numberer,
+        wrapper: SendWrapper,
     ) -> None:
         self.queue = queue
         self.sender = sender
@@ -98,7 +97,7 @@ class BatchDeliveries:
         self._concurrency = target.concurrency
         self._clock = clock
         self._store = store
-        self._numberer = numberer
+        self._wrapper = wrapper
         self._closing = False
         self._collector = BatchCollector(queue, spec, clock, lambda: self._closing or flow.pause is not None)
         self._collecting = asyncio.Lock()
@@ -137,16 +136,16 @@ class BatchDeliveries:
         deliveries = [self._builder.build(row) for row in batch.rows]
         target: Any = self._connection.target
         if isinstance(target, BatchTarget):
-            if any(self._numberer.applies_to(row.media) for row in batch.rows):
-                return await self._numberer.send_many(deliveries, batch.rows, partial(self._deliver_many, target, task))
+            if any(self._wrapper.applies_to(row.media) for row in batch.rows):
+                return await self._wrapper.send_many(deliveries, batch.rows, partial(self._deliver_many, target, task))
             return await self._deliver_many(target, task, deliveries)
         joined = await join_deliveries(batch.id, deliveries, self._joiner)
         joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
         for row in batch.rows:
             row.exchange = joined.exchange
         deliver = partial(self._connection.deliver, task=task)
-        is_numbered = self._numberer.applies_to(joined.media_type)
-        receipt = await (self._numberer.send(joined, batch.rows, deliver) if is_numbered else deliver(joined))
+        is_wrapped = self._wrapper.applies_to(joined.media_type)
+        receipt = await (self._wrapper.send(joined, batch.rows, deliver) if is_wrapped else deliver(joined))
         return self._results.of(batch, receipt)
 
     async def _deliver_many(

@@ -11,11 +11,8 @@ from msgspec import Struct
 
 from esb.engine.delivery.lane_context import DeliveryQueue
 from esb.engine.delivery.outcomes import OutcomeWriter
-from esb.engine.delivery.sender import Sender
+from esb.engine.delivery.sender import Result, Sender
 from esb.engine.store.records import StoredDelivery
-from esb.plugin.interfaces import Receipt
-
-Result = Receipt | Exception | None
 
 
 class Batch(Struct, frozen=True):

@@ -21,11 +21,11 @@ from esb.engine.delivery.flow_control import FlowControl, TokenBucket
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.outcomes import OutcomeWriter
+from esb.engine.delivery.sender import SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
-from esb.features.counters.numbering import Numberer
 from esb.plugin.interfaces import Receipt
 
 log = logging.getLogger("esb.delivery")
@@ -51,14 +51,14 @@ class Lane:
         outcomes: OutcomeWriter,
         context: LaneContext,
         *,
-        numberer: Numberer,
+        wrapper: SendWrapper,
     ) -> None:
         spec = settings.spec
         self.name = spec.name
         self.settings = settings
         self.connection = connection
         self.flow = flow
-        self.numberer = numberer
+        self.wrapper = wrapper
         self.outcomes = outcomes
         self._grouping = grouping
         self._context = context

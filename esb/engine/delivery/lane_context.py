@@ -16,9 +16,10 @@ from esb.engine.delivery.flow_control import PauseStore
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
+from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
 from esb.message.masking import Mask
+from esb.plugin.interfaces import Receipt
 from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.watchdog import Watchdog
 
@@ -90,6 +91,10 @@ class LocalOutcomes:
         return self._enter([row.row for row in rows])
 
 
+KeepAnswer = Callable[[StoredDelivery, str, Receipt | None, str], ShadowAnswer | None]
+"""Gets a delivery, its new state, its receipt, and the reason of a failure."""
+
+
 class LaneContext(Struct, frozen=True, kw_only=True):
     """`enqueue` passes on deliveries that became due; `on_reply` continues messages that wait for the outcome of a
     request; `replies` are the reply settings of routes whose senders wait; `policies` are the retry policies of routes
@@ -111,6 +116,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     health: Callable[[str, str, str], None]
     watchdog: Watchdog
     limits: TargetLimits
+    keep_answer: KeepAnswer
     keeps_sent: Callable[[str], bool]
     zone: tzinfo = UTC
 

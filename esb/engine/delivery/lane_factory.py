@@ -23,7 +23,6 @@ from esb.engine.delivery.target_group import TargetGroup
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
-from esb.features.counters.numbering import Numberer
 from esb.message.diff import answer_reader
 from esb.plugin import blocking_adapter
 
@@ -50,8 +49,8 @@ def make_lane(
     connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers)
     templates = compile_templates(spec, services.environment.compile_template)
     builder = DeliveryBuilder(spec, templates, context.store, context.replies)
-    numberer = Numberer(spec, services)
-    sender: Sender = key_owner or DirectSender(connection, builder, numberer)
+    wrapper = slots.wrap_sender(spec, services)
+    sender: Sender = key_owner or DirectSender(connection, builder, wrapper)
     policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)
     if spec.members:
         sender = policy = TargetGroup(
@@ -60,7 +59,7 @@ def make_lane(
     grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
     if key_owner is None and not slots.wrap_grouping and _may_pipeline(spec, context):
         grouping = PipelinedDeliveries(
-            queue, sender, connection, builder, concurrency=spec.concurrency, needs_numberer=numberer.applies_to,
+            queue, sender, connection, builder, concurrency=spec.concurrency, needs_wrapper=wrapper.applies_to,
             must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
             appends="appends" in spec.traits and not policy.recorded_begins(),  # a crash would park all of them
         )  # fmt: skip
@@ -69,13 +68,13 @@ def make_lane(
         results = BatchResults(each, answer_reader(services.codec))
         grouping = BatchDeliveries(
             queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
-            spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, numberer=numberer,
+            spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, wrapper=wrapper,
         )  # fmt: skip
     for wrap in slots.wrap_grouping if key_owner is None else ():
         grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
-    return Lane(settings, connection, flow, grouping, outcomes, context, numberer=numberer)
+    return Lane(settings, connection, flow, grouping, outcomes, context, wrapper=wrapper)
 
 
 def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:

@@ -31,7 +31,6 @@ from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, 
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
-from esb.features.shadow.shadow_comparison import answer_to_compare
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
 from esb.message.masking import Mask
@@ -218,7 +217,7 @@ class OutcomeWriter:
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
             answer=_answer_of(result) if is_request else None,
-            shadow_answer=answer_to_compare(row, "delivered", result) if row.values else None,
+            shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
             sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
         )
         if RESPONSE_ROUTE_KEY in row.values and result is not None and result.reply is not None:
@@ -239,7 +238,7 @@ class OutcomeWriter:
             context.counters.delivered_all(first.route, first.target, ended - started, waited)
         exchange, recorder = self._take_exchange(first)
         note = "" if receipt is None else recorder.note(receipt.note)
-        shadow_answer = answer_to_compare(first, "delivered", receipt)
+        shadow_answer = context.keep_answer(first, "delivered", receipt, "")
         sent: Mapping[int, bytes] = {}
         if exchange is not None and context.keeps_sent(first.route):
             sent = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
@@ -410,7 +409,7 @@ class OutcomeWriter:
             maybe_sent=maybe_sent,
             when_stuck=self._settings.spec.when_stuck,
             reply=None if reply is None else encode_reply(reply),
-            shadow_answer=answer_to_compare(row, state, reason=reason),
+            shadow_answer=self._context.keep_answer(row, state, None, reason),
         )
 
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:

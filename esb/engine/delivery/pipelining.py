@@ -10,9 +10,9 @@ from typing import Any, Protocol, runtime_checkable
 
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
-from esb.engine.delivery.grouping import Batch, Result, SingleDeliveries
+from esb.engine.delivery.grouping import Batch, SingleDeliveries
 from esb.engine.delivery.lane_context import DeliveryQueue
-from esb.engine.delivery.sender import Sender
+from esb.engine.delivery.sender import Result, Sender
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
 from esb.message.message import Delivery
@@ -36,7 +36,7 @@ class PipelinedTarget(Protocol):
 
 class PipelinedDeliveries(SingleDeliveries):
     """Sends all ready deliveries together, if the open target supports that. `must_send_singly` returns whether
-    deliveries must go one by one now, `needs_numberer` whether those of a media type always must."""
+    deliveries must go one by one now, `needs_wrapper` whether those of a media type always must."""
 
     def __init__(
         self,
@@ -48,13 +48,13 @@ class PipelinedDeliveries(SingleDeliveries):
         concurrency: int,
         appends: bool,
         must_send_singly: Callable[[], bool],
-        needs_numberer: Callable[[str], bool],
+        needs_wrapper: Callable[[str], bool],
     ) -> None:
         super().__init__(queue, sender, concurrency)
         self._connection = connection
         self._builder = builder
         self._must_send_singly = must_send_singly
-        self._needs_numberer = needs_numberer
+        self._needs_wrapper = needs_wrapper
         self._appends = appends
         self._per_worker = 1
 
@@ -99,4 +99,4 @@ class PipelinedDeliveries(SingleDeliveries):
     def _is_ordinary(self, row: StoredDelivery) -> bool:
         """Whether the body is in memory and complete, and no earlier attempt has an unknown outcome."""
         is_unknown = row.crashes or row.maybe_sent or row.maybe_received
-        return row.content is not None and not is_unknown and not self._needs_numberer(row.media)
+        return row.content is not None and not is_unknown and not self._needs_wrapper(row.media)

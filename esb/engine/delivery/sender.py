@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+from esb.config.model import TargetSpec
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
+from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
-from esb.features.counters.numbering import Numberer
 from esb.message.causes import Cause
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt
+
+Result = Receipt | Exception | None
+Deliver = Callable[[Delivery], Awaitable[Receipt | None]]
+DeliverMany = Callable[[Sequence[Delivery]], Awaitable[Sequence[Result]]]
 
 
 class NotAttempted(Unavailable):
@@ -30,20 +35,55 @@ class Sender(Protocol):
         """Returns when the receiver has the delivery. Raises a DeliveryError when it has not, or may not have it."""
 
 
+class SendWrapper:
+    """Stands around the call to a target for deliveries that may be incomplete. The one of a feature completes them.
+    This one lets them wait: the partner would get a mark in place of a number, or nobody would miss its answer."""
+
+    def __init__(self, spec: TargetSpec, services: BusServices) -> None:
+        self.formats = services.numberings
+        self.within_s = None if spec.acknowledged_within is None else float(spec.acknowledged_within)
+        self._health = services.health
+
+    def applies_to(self, media_type: str) -> bool:
+        """Whether a delivery can lack numbers, or can wait for an acknowledgement."""
+        return media_type in self.formats or self.within_s is not None
+
+    async def send(self, delivery: Delivery, rows: Sequence[StoredDelivery], deliver: Deliver) -> Receipt | None:
+        """Sends the delivery that is made of these rows."""
+        await self._require_complete(delivery, rows)
+        return await deliver(delivery)
+
+    async def send_many(
+        self, deliveries: Sequence[Delivery], rows: Sequence[StoredDelivery], deliver: DeliverMany
+    ) -> Sequence[Result]:
+        """Sends several deliveries in one call."""
+        for delivery, row in zip(deliveries, rows, strict=True):
+            await self._require_complete(delivery, (row,))
+        return await deliver(deliveries)
+
+    async def _require_complete(self, delivery: Delivery, rows: Sequence[StoredDelivery]) -> None:
+        if delivery.probe or all(row.made == "tap" for row in rows):
+            return
+        numbering = self.formats.get(delivery.media_type)
+        if self.within_s is not None or (numbering is not None and await contains_mark(delivery, numbering.mark)):
+            self._health("counters", "down", "deliveries wait for them: this esb has no counters")
+            raise NotAttempted("D800 the counters are not available: this esb has none", code="D800")
+
+
 class DirectSender:
     """Sends to the target of the lane."""
 
-    def __init__(self, connection: TargetConnection, builder: DeliveryBuilder, numberer: Numberer) -> None:
+    def __init__(self, connection: TargetConnection, builder: DeliveryBuilder, wrapper: SendWrapper) -> None:
         self._connection = connection
         self._builder = builder
-        self._numberer = numberer
+        self._wrapper = wrapper
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any], is_checked: bool = False) -> Awaitable[Receipt | None]:
         """Builds the delivery from its row and gives it to the target."""
         if row.content is None and not is_checked:
             return self._check_and_send(row, task)
-        if self._numberer.applies_to(row.media):
-            return self._numberer.send(self._builder.build(row), (row,), partial(self._connection.deliver, task=task))
+        if self._wrapper.applies_to(row.media):
+            return self._wrapper.send(self._builder.build(row), (row,), partial(self._connection.deliver, task=task))
         return self._connection.deliver(self._builder.build(row), task)
 
     async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:

@@ -33,13 +33,11 @@ from esb.engine.routing.previews import IS_PREVIEW
 from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
 from esb.engine.routing.text_template import TextTemplate
 from esb.engine.store import claim_check
-from esb.errors import MessageError, OptionError, Problem, Rejected, Unavailable
+from esb.errors import MessageError, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.tree_access import refuse_repeated
-from esb.features.counters.numbers import MAX_NAME_CHARS
-from esb.features.counters.requests import Acknowledge, AskOwner, Count, CounterReply, CounterRequest, make_ticket
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
@@ -195,6 +193,19 @@ class ScopedDecision(DecisionTable):
             return True
 
 
+class CounterService:
+    """The counters that components use. This one has none, and raises Unavailable."""
+
+    async def next_number(self, counter: str, key: str, /) -> int:
+        raise Unavailable("only a running bus has counters", code="D800")
+
+    async def record_acknowledgements(self, answers: Sequence[Acknowledgement], /) -> Sequence[str]:
+        raise Unavailable("only a running bus has counters", code="D800")
+
+    async def reset(self) -> None:
+        """Lets every counter begin at 1, for a test."""
+
+
 class BusServices(Services):
     """Implements `Services` for one configuration: compiles expressions, opens components, and shares resources."""
 
@@ -232,7 +243,7 @@ class BusServices(Services):
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
-        self.counters: AskOwner | None = None
+        self.counters = CounterService()
         self.only_previews = False
         self._checkpoint = checkpoint
         self._message_status = message_status
@@ -458,19 +469,11 @@ class BusServices(Services):
         numbering = self.numberings.get(media_type)
         return numbering is not None and numbering.is_lacking(body)
 
-    async def ask_counters(self, request: CounterRequest) -> CounterReply:
-        """Sends a request to the store that owns the counters. Raises Unavailable."""
-        if self.counters is None:
-            raise Unavailable("only a running bus has counters", code="D800")
-        return await self.counters(request)
-
     async def next_number(self, counter: str, key: str, /) -> int:
-        if not 0 < len(counter) <= MAX_NAME_CHARS or not counter.isprintable():
-            raise Rejected(f"the name of a counter has 1 to {MAX_NAME_CHARS} printable characters", code="D801")
-        return (await self.ask_counters(Count([make_ticket(counter, key)], [counter]))).numbers[0]
+        return await self.counters.next_number(counter, key)
 
     async def record_acknowledgements(self, answers: Sequence[Acknowledgement], /) -> Sequence[str]:
-        return (await self.ask_counters(Acknowledge(answers))).unknown
+        return await self.counters.record_acknowledgements(answers)
 
     def namespaces(self) -> Mapping[str, str]:
         return self.config.namespaces

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -64,6 +64,7 @@ class StoreMaintenance:
         self._run_outside = run_outside
         self._waiting_parents = WaitingParents()
         self._hourly_at = -inf
+        self.deletions: Sequence[retention.DeleteExpired] = ()
         self._id_deletion: AsyncIterator[None] | None = None
         self._last_rows = (0, 0, 0)
         self.space_limit = SpaceLimit(readers, write, self._waiting_parents)
@@ -112,7 +113,7 @@ class StoreMaintenance:
         pruned = Pruned()
         for route in await self._readers.read(retention.routes_to_prune, keeps, now):
             pruned += await self._prune_route(route, keeps[route], now, until)
-        await self._repeat(retention.delete_expired, until)
+        await self._repeat(partial(retention.delete_expired, others=self.deletions), until)
         if abs(now - self._hourly_at) >= RARE_INTERVAL_S:
             self._hourly_at = now
             if self._id_deletion is None:

@@ -16,7 +16,6 @@ from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
-from esb.features.counters import numbers
 
 log = logging.getLogger("esb.store")
 
@@ -68,7 +67,7 @@ def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
 def _count_counters(db: sqlite3.Connection) -> int:
     """A backup of an older esb has no such table."""
     is_current = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is not None
-    return len(numbers.read_counters(db)) if is_current else 0
+    return int(db.execute("SELECT count(*) FROM counter").fetchone()[0]) if is_current else 0
 
 
 def save_file_numbers(folder: Path) -> None:

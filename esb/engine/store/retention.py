@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -26,7 +26,6 @@ from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params,
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.bulk_select import select_containing, select_rows
-from esb.features.counters import awaited, numbers
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
 
@@ -346,13 +345,12 @@ def checkpoint_wal(db: sqlite3.Connection) -> None:
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
 
-def delete_expired(transaction: Transaction) -> bool:
+DeleteExpired = Callable[[Transaction, int], int]
+"""Deletes up to so many expired rows, and returns their number."""
+
+
+def delete_expired(transaction: Transaction, others: Sequence[DeleteExpired] = ()) -> bool:
     """Deletes a chunk of expired keys, and crash counts after a week. True when more keys may be left."""
     transaction.db.execute("DELETE FROM crash WHERE at < ?", (transaction.now - 7 * 86400,))
-    deletions = (
-        idempotency.delete_expired,
-        handed_over.delete_expired,
-        numbers.delete_expired,
-        awaited.delete_expired,
-    )
+    deletions = (idempotency.delete_expired, handed_over.delete_expired, *others)
     return CHUNK_KEYS in [delete(transaction, CHUNK_KEYS) for delete in deletions]

@@ -29,6 +29,7 @@ from esb.engine.store.outbox import engine_queries, ordering, positions, retarge
 from esb.engine.store.outbox.accounting import AccountingCheck, Entry
 from esb.engine.store.outbox.engine_queries import RowSet
 from esb.engine.store.outbox.handed_over import reclaim
+from esb.engine.store.outbox.lifecycle import OnSettled
 from esb.engine.store.outbox.retarget import park_without_target
 from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
@@ -48,7 +49,7 @@ from esb.engine.store.records import (
     StoredDelivery,
     StoredPause,
 )
-from esb.engine.store.retention import Pruned
+from esb.engine.store.retention import DeleteExpired, Pruned
 from esb.engine.store.sqlite import body_table, cursor_table
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
@@ -198,6 +199,10 @@ class Store:
         if item.acceptance is not None and isinstance(item.outcome, Stored):
             self.unsaved.adopt(item.outcome.deliveries)
             self.on_stored(item.acceptance.message, item.outcome)
+
+    def set_slots(self, on_settled: Sequence[OnSettled], prune: Sequence[DeleteExpired]) -> None:
+        """Takes the functions that features add to the commit of an outcome, and to pruning."""
+        self._writer.on_settled, self._maintenance.deletions = on_settled, prune
 
     def set_senders(self, senders: Senders) -> None:
         """Sets for which senders replies are stored from now on."""

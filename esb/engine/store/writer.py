@@ -58,6 +58,7 @@ class Writer:
         self.on_commit: Callable[[Transaction], None] = lambda transaction: None
         self.on_stored: Callable[[Draft], None] = lambda item: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
+        self.on_settled: Sequence[lifecycle.OnSettled] = ()
         self.senders: replies.Senders = replies.NO_SENDERS
         self._connection = connection
         self._clock = clock
@@ -171,7 +172,9 @@ class Writer:
         settled = lifecycle.settle_delivered(transaction, delivered) if delivered else []
         if batch.settlements:
             settled += [
-                lifecycle.settle(transaction, item) for outcomes in batch.settlements for item in outcomes.items
+                lifecycle.settle(transaction, item, self.on_settled)
+                for outcomes in batch.settlements
+                for item in outcomes.items
             ]
         if batch.drafts:
             if batch.is_isolated and idempotency.resolve_known_uid(transaction, batch.drafts[0]):

@@ -1,7 +1,5 @@
 """Endpoints for the canary: its status, and the commands that start, undo and promote it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, TypedDict
 

@@ -2,3 +2,54 @@
 
 Begin with `requests.py`, which has everything that other workers and nodes ask of the owner.
 """
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.engine.bus import Bus
+    from esb.engine.slots import Setup
+
+NEEDS = ("workers", "cluster")
+
+
+@hook
+def esb_slots(setup: Setup) -> None:
+    from esb.features.counters import awaited, numbers
+    from esb.features.counters.numbering import Numberer
+    from esb.features.counters.owner import CounterClient
+
+    setup.slots.wrap_sender = partial(Numberer, ask=lambda request: setup.parts[CounterClient].ask(request))
+    setup.slots.prune += [numbers.delete_expired, awaited.delete_expired]
+
+
+@hook
+def esb_open(bus: Bus) -> None:
+    from esb.features.counters.owner import CounterClient, choose_owner
+
+    client = bus.parts.add(CounterClient(choose_owner(bus), bus.store, bus.services.health))
+    bus.services.counters = client
+    bus.background |= {"counters": client.run, "owner of the counters": client.owner.run}
+
+
+@hook
+def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.counters.acknowledgements import ACKNOWLEDGEMENT_ENDPOINTS
+    from esb.features.counters.endpoints import COUNTER_ENDPOINTS
+
+    return (*COUNTER_ENDPOINTS, *ACKNOWLEDGEMENT_ENDPOINTS)
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.counters.endpoints import list_problems
+
+    return StatusPart(problems=list_problems)

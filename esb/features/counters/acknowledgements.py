@@ -4,6 +4,7 @@
 from typing import Final, NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
 from esb.admin.request_types import (
     ActionWithReason,
@@ -100,3 +101,21 @@ def _problem(item: Entry) -> ProblemJson:
         "title": printable(f"{item.title[:1].upper()}{item.title[1:]} ({messages}) {what}"),
         "command": "esb acks",
     }
+
+
+ACKNOWLEDGEMENT_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/acks",
+        about="The interchanges that are refused, or wait for their acknowledgement",
+        handler=list_acknowledgements,
+        request=Limited,
+    ),
+    Endpoint(
+        method="POST",
+        path="/acks/close",
+        about="Closes interchanges by their ids, or all refused and overdue ones of a target",
+        handler=close_acknowledgements,
+        request=CloseAcksRequest,
+    ),
+)

@@ -2,9 +2,10 @@
 answers it."""
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import (
     ActionWithReason,
@@ -17,7 +18,9 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.locations import is_only_store
 from esb.errors import EsbError
 from esb.features.counters import numbers
+from esb.features.counters.acknowledgements import acknowledgement_problems
 from esb.features.counters.numbers import MAX_NAME_CHARS, MAX_NUMBER
+from esb.features.counters.owner import CounterClient
 
 
 class SetCounterRequest(ActionWithReason):
@@ -111,7 +114,7 @@ async def _require_owner(control: ControlBus) -> None:
             raise NotFound("no store of this machine has the counters: start the bus")
         return
     try:
-        is_here = await control.bus.cluster.counters.owner.is_here()
+        is_here = await control.bus.parts[CounterClient].owner.is_here()
     except EsbError as error:
         raise NotFound(f"the counters are not available: {error}") from error
     if not is_here:
@@ -123,7 +126,12 @@ async def _retry_waiting(control: ControlBus) -> None:
     control.wake_lanes(await control.access.commit(numbers.retry_waiting))
 
 
-async def counter_problems(control: ControlBus) -> list[ProblemJson]:
+async def list_problems(control: ControlBus) -> list[ProblemJson]:
+    """The problems of the counters, then those of the acknowledgements."""
+    return [*await _counter_problems(control), *await acknowledgement_problems(control)]
+
+
+async def _counter_problems(control: ControlBus) -> list[ProblemJson]:
     """The counters that wait for an operator, as one problem."""
     stopped = await control.query(numbers.read_stopped)
     if not stopped:
@@ -138,3 +146,22 @@ async def counter_problems(control: ControlBus) -> list[ProblemJson]:
             "command": "esb counters",
         }
     ]
+
+
+COUNTER_ENDPOINTS: Final = (
+    Endpoint(method="GET", path="/counters", about="The counters with their next numbers", handler=list_counters),
+    Endpoint(
+        method="POST",
+        path="/counters/set",
+        about="Sets the next number of a counter; `lower` allows one that was given before",
+        handler=set_counter,
+        request=SetCounterRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/counters/confirm",
+        about="Lets all counters continue as they are, after a restore or the loss of their node",
+        handler=confirm_counters,
+        request=ActionWithReason,
+    ),
+)

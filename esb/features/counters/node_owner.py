@@ -15,10 +15,12 @@ from uuid import uuid4
 import msgspec
 from msgspec import Struct
 
+from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected
 from esb.engine.store.counter_guards import read_owner
 from esb.engine.store.store import Store
 from esb.errors import Busy, DecodeError, EsbError, describe
+from esb.features.cluster.nodes.group_node import GroupNode
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
@@ -188,6 +190,14 @@ class NodeOwner:
             future.set_result(result.reply)
         if self._saved_owner == "" and result.owner != self._store.node:
             await self._save_owner(result.owner)
+
+
+def join_nodes(bus: Bus) -> NodeOwner:
+    """The way to the owner for a bus on a broker."""
+    node, membership = bus.cluster.node, bus.cluster.membership
+    assert isinstance(node, GroupNode)
+    assert isinstance(membership, Membership)
+    return NodeOwner(bus.store, node.broker, node.topology, membership)
 
 
 def _decode(kind: type[S], body: bytes) -> S:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 from typing import TypeVar
 from uuid import uuid4
@@ -13,20 +13,19 @@ from uuid import uuid4
 from msgspec.structs import replace
 
 from esb.config.model import TargetSpec
-from esb.engine.delivery.sender import contains_mark
+from esb.engine.delivery.sender import Deliver, DeliverMany, Result, SendWrapper, contains_mark
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.errors import DecodeError, DeliveryError, MaybeSent, Rejected, Unavailable
 from esb.features.counters.awaited import Sending
-from esb.features.counters.requests import Count, Expect, Failed, make_ticket
+from esb.features.counters.requests import AskOwner, Count, Expect, Failed, make_ticket
 from esb.message.message import Delivery
 from esb.plugin.interfaces import Receipt
 from esb.plugin.numbering import Numbering
 
 log = logging.getLogger("esb.delivery")
 T = TypeVar("T")
-Result = Receipt | Exception | None
 
 MAX_NOTED_NUMBERS = 4
 """Numbers that the note of a delivery names."""
@@ -49,25 +48,15 @@ class Prepared:
         return replace(receipt, note="; ".join(filter(None, (self.note, receipt.note))))
 
 
-class Numberer:
+class Numberer(SendWrapper):
     """Numbers the deliveries of one target."""
 
-    def __init__(self, spec: TargetSpec, services: BusServices) -> None:
-        self._formats = services.numberings
-        self._within_s = None if spec.acknowledged_within is None else float(spec.acknowledged_within)
-        self._ask = services.ask_counters
+    def __init__(self, spec: TargetSpec, services: BusServices, ask: AskOwner) -> None:
+        super().__init__(spec, services)
+        self._ask = ask
         self._has_warned = False
 
-    def applies_to(self, media_type: str) -> bool:
-        """Whether a delivery can lack numbers, or can wait for an acknowledgement."""
-        return media_type in self._formats or self._within_s is not None
-
-    async def send(
-        self,
-        delivery: Delivery,
-        rows: Sequence[StoredDelivery],
-        deliver: Callable[[Delivery], Awaitable[Receipt | None]],
-    ) -> Receipt | None:
+    async def send(self, delivery: Delivery, rows: Sequence[StoredDelivery], deliver: Deliver) -> Receipt | None:
         """Sends the delivery that is made of these rows, with its numbers."""
         prepared = await self._prepare(delivery, rows)
         try:
@@ -77,10 +66,7 @@ class Numberer:
             raise
 
     async def send_many(
-        self,
-        deliveries: Sequence[Delivery],
-        rows: Sequence[StoredDelivery],
-        deliver: Callable[[Sequence[Delivery]], Awaitable[Sequence[Result]]],
+        self, deliveries: Sequence[Delivery], rows: Sequence[StoredDelivery], deliver: DeliverMany
     ) -> Sequence[Result]:
         """Sends several deliveries in one call, each with its own numbers."""
         prepared = [await self._prepare(item, (row,)) for item, row in zip(deliveries, rows, strict=True)]
@@ -105,20 +91,20 @@ class Numberer:
             return Prepared(delivery, note=await self._describe_copy(delivery))
         # The time is part of it, because a message gets the id of an earlier one when their `once` key has expired.
         identity = [(row.uid, row.accepted_at, row.nr, row.round) for row in rows]
-        ticket, numbering = make_ticket(identity, delivery.target), self._formats.get(delivery.media_type)
+        ticket, numbering = make_ticket(identity, delivery.target), self.formats.get(delivery.media_type)
         try:
             prepared = Prepared(delivery)
             if numbering is not None and await contains_mark(delivery, numbering.mark):
                 prepared = await self._insert_numbers(delivery, numbering, ticket, identity)
-            if self._within_s is not None:
-                prepared.sending = await self._announce(prepared.delivery, rows, ticket, self._within_s)
+            if self.within_s is not None:
+                prepared.sending = await self._announce(prepared.delivery, rows, ticket, self.within_s)
         except DecodeError as error:
             raise Rejected(f"its control numbers cannot be read: {error}", code="D801") from error
         return prepared
 
     async def _describe_copy(self, delivery: Delivery) -> str:
         """The note for a copy that has the mark. The first such copy is logged."""
-        numbering = self._formats.get(delivery.media_type)
+        numbering = self.formats.get(delivery.media_type)
         if numbering is None or not await contains_mark(delivery, numbering.mark):
             return ""
         mark = numbering.mark.decode()
@@ -150,7 +136,7 @@ class Numberer:
     ) -> Sending | None:
         """Tries every format, because a file that is only passed on has no known media type."""
         body = await delivery.body()
-        parts = [part for numbering in self._formats.values() for part in await _run(numbering.awaited, body)]
+        parts = [part for numbering in self.formats.values() for part in await _run(numbering.awaited, body)]
         if not parts:
             return None
         sending = Sending(

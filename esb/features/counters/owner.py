@@ -7,22 +7,28 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import Struct
 
+from esb.engine.bus import Bus
 from esb.engine.delivery.sender import NotAttempted
+from esb.engine.routing.component_services import CounterService
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.engine.store.store import Store
-from esb.errors import EsbError
-from esb.features.counters.requests import CounterReply, CounterRequest, Failed, serve
-from esb.features.workers.worker_group import WorkerGroup
+from esb.errors import EsbError, Rejected
+from esb.features.counters.numbers import MAX_NAME_CHARS, clear
+from esb.features.counters.requests import Acknowledge, Count, CounterReply, CounterRequest, Failed, make_ticket, serve
+from esb.plugin.numbering import Acknowledgement
+
+if TYPE_CHECKING:
+    from esb.features.workers.worker_group import WorkerGroup
 
 REQUEST_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 2.0
@@ -99,11 +105,28 @@ class WorkerOwner:
         return self._number
 
 
-class CounterClient:
+def choose_owner(bus: Bus) -> CounterOwner:
+    """The way to the owner from this process, which from now on answers the requests of the others."""
+    local, cluster = LocalOwner(bus.store), bus.cluster
+    if cluster.node.is_clustered:
+        from esb.features.counters.node_owner import join_nodes
+
+        return join_nodes(bus)
+    if cluster.workers.own_folder is None:
+        return local
+    from esb.features.workers.worker_group import WorkerGroup
+
+    assert isinstance(cluster.workers, WorkerGroup)
+    cluster.workers.add_handler(CounterCall, lambda call: local.request(call.request))
+    return WorkerOwner(bus.store, cluster.workers)
+
+
+class CounterClient(CounterService):
     """Asks the owner, and reports its absence as the health of the component `counters`."""
 
-    def __init__(self, owner: CounterOwner, health: Callable[[str, str, str], None]) -> None:
+    def __init__(self, owner: CounterOwner, store: Store, health: Callable[[str, str, str], None]) -> None:
         self.owner = owner
+        self._store = store
         self._health = health
         self._is_away = asyncio.Event()
 
@@ -114,6 +137,17 @@ class CounterClient:
             await asyncio.sleep(CHECK_INTERVAL_S)
             with suppress(NotAttempted):
                 await self.ask(Failed(tickets=()))
+
+    async def next_number(self, counter: str, key: str, /) -> int:
+        if not 0 < len(counter) <= MAX_NAME_CHARS or not counter.isprintable():
+            raise Rejected(f"the name of a counter has 1 to {MAX_NAME_CHARS} printable characters", code="D801")
+        return (await self.ask(Count([make_ticket(counter, key)], [counter]))).numbers[0]
+
+    async def record_acknowledgements(self, answers: Sequence[Acknowledgement], /) -> Sequence[str]:
+        return (await self.ask(Acknowledge(answers))).unknown
+
+    async def reset(self) -> None:
+        await self._store.write(clear)
 
     async def ask(self, request: CounterRequest) -> CounterReply:
         """Raises NotAttempted when the sender has to wait: that never makes a dead letter."""

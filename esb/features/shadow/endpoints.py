@@ -1,14 +1,12 @@
 """Endpoints for shadow comparison: where the responses of a new target differ from the old target's (`compare = true`
 at an `any_of`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from itertools import groupby
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
-from typing import TypedDict
+from typing import Final, TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import (
@@ -17,6 +15,8 @@ from esb.admin.api.merge_rules import (
     Latest,
 )
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.monitoring.status import ComparisonCounts
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import (
     TargetAction,
@@ -32,13 +32,6 @@ from esb.features.shadow.shadow_comparison import compared_targets
 
 class ComparedRequest(Withholding, total=False):
     target: str
-
-
-class ComparisonCounts(TypedDict):
-    name: Identity[str]
-    alike: int
-    differ: int
-    missed: int
 
 
 class DifferenceJson(TypedDict):
@@ -110,3 +103,34 @@ async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgot
 def _reset(transaction: Transaction, target: str, action: OperatorAction) -> None:
     shadow_answers.reset_target(transaction, target)
     log_action(transaction, action, f"target {target}")
+
+
+async def read_figures(control: ControlBus) -> dict[str, object]:
+    """The number of equal and of differing responses of new targets; `esb compare` has the details."""
+    known = await control.query(shadow_answers.read_totals)
+    compared: list[ComparisonCounts] = [
+        {"name": name, "alike": counts["alike"], "differ": counts["differ"], "missed": counts["missed"]}
+        for name in compared_targets(control.config)
+        if (counts := known.get(name))
+    ]
+    return {"compared": compared}
+
+
+SHADOW_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/compared",
+        payloads="partly",
+        payload_field="example",
+        about="The differences between the responses of new and old targets",
+        handler=list_comparisons,
+        request=ComparedRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/compared/forget",
+        about="Resets the counters of a compared target",
+        handler=reset_comparison,
+        request=TargetAction,
+    ),
+)

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import ShadowAnswer
+from esb.engine.store.records import Settlement
 
 MAX_WAITING_ANSWERS: Final = 10_000
 """Responses of one target that may wait for the other side. When there are more, the oldest are not compared."""
@@ -62,8 +62,10 @@ class Difference(Struct, frozen=True):
     message: str = ""
 
 
-def save_answer(transaction: Transaction, side: ShadowAnswer, message: str) -> None:
+def save_answer(transaction: Transaction, item: Settlement) -> None:
     """Saves one side's response, in the transaction of its outcome."""
+    side, message = item.shadow_answer, item.delivery.uid
+    assert side is not None
     answer = msgspec.msgpack.encode(side.answer)
     transaction.db.execute(_SAVE_ANSWER, (side.pair, side.old, side.target, message, transaction.now, answer))
 

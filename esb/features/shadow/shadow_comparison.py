@@ -5,18 +5,19 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
 import msgspec
 
 from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.engine.bus import Bus
 from esb.engine.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
-from esb.engine.store.store import Store
 from esb.features.shadow import shadow_answers
 from esb.message.delivery_marks import PAIR_KEY
-from esb.message.diff import TreeReader, changed_values, describe_changes
+from esb.message.diff import TreeReader, answer_reader, changed_values, describe_changes
 from esb.message.masking import Mask
 from esb.plugin.interfaces import Receipt
 
@@ -28,9 +29,7 @@ MAX_PLACES: Final = 6
 """Places that the description of a difference names at most."""
 
 
-def answer_to_compare(
-    row: StoredDelivery, state: str, receipt: Receipt | None = None, reason: str = ""
-) -> ShadowAnswer | None:
+def answer_to_compare(row: StoredDelivery, state: str, receipt: Receipt | None, reason: str) -> ShadowAnswer | None:
     """The answer of a delivery to store for comparison; None for a delivery that is not compared."""
     pair_value = row.values.get(PAIR_KEY)
     if pair_value is None:
@@ -54,32 +53,21 @@ def compared_targets(config: Config) -> list[str]:
     return [name for name, spec in config.targets.items() if spec.option("compare")]
 
 
-class ShadowComparer:
-    """Compares the stored answers of both sides. `read` parses a body; `mask` hides secret values; `targets` returns
-    the targets that are compared now."""
-
-    def __init__(
-        self, store: Store, read: TreeReader, mask: Callable[[], Mask], targets: Callable[[], Collection[str]]
-    ) -> None:
-        self._store = store
-        self._read = read
-        self._mask = mask
-        self._targets = targets
-
-    async def compare(self) -> None:
-        """Compares all pairs that are complete, and removes answers of targets that are no longer compared."""
-        while found := await self._store.query(shadow_answers.read_pairs, MAX_PAIRS):
-            differences, mask = [], self._mask()
-            for pair in found:
-                old, new = (msgspec.msgpack.decode(side, type=DeliveryAnswer) for side in (pair.old, pair.new))
-                differences.append((pair, *compare_answers(old, new, self._read, mask)))
-                await asyncio.sleep(0)
-            await self._store.write(partial(shadow_answers.count_differences, found=differences))
-        waiting = await self._store.query(shadow_answers.count_waiting)
-        if removed := waiting.keys() - self._targets():
-            await self._store.write(partial(shadow_answers.delete_waiting, targets=removed))
-        if any(number > shadow_answers.MAX_WAITING_ANSWERS for number in waiting.values()):
-            await self._store.write(shadow_answers.trim_waiting)
+async def compare_stored(bus: Bus) -> None:
+    """Compares all pairs that are complete, and removes answers of targets that are no longer compared."""
+    while found := await bus.store.query(shadow_answers.read_pairs, MAX_PAIRS):
+        differences = []
+        read, mask = answer_reader(bus.services.codec), build_mask(bus.config, secrets=bus.services.secrets)
+        for pair in found:
+            old, new = (msgspec.msgpack.decode(side, type=DeliveryAnswer) for side in (pair.old, pair.new))
+            differences.append((pair, *compare_answers(old, new, read, mask)))
+            await asyncio.sleep(0)
+        await bus.store.write(partial(shadow_answers.count_differences, found=differences))
+    waiting = await bus.store.query(shadow_answers.count_waiting)
+    if removed := waiting.keys() - compared_targets(bus.config):
+        await bus.store.write(partial(shadow_answers.delete_waiting, targets=removed))
+    if any(number > shadow_answers.MAX_WAITING_ANSWERS for number in waiting.values()):
+        await bus.store.write(shadow_answers.trim_waiting)
 
 
 def compare_answers(old: DeliveryAnswer, new: DeliveryAnswer, read: TreeReader, mask: Mask) -> tuple[str, str]:

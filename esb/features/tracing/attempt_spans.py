@@ -8,7 +8,8 @@ from typing import Any
 
 from esb.config.policies.retry import classify
 from esb.engine.delivery.delivery_builder import NeedsAttention
-from esb.engine.delivery.grouping import Batch, Grouping, Result
+from esb.engine.delivery.grouping import Batch, Grouping
+from esb.engine.delivery.sender import Result
 from esb.engine.store.records import StoredDelivery
 from esb.features.tracing.spans import Span, Tracer, error_type
 

@@ -14,7 +14,6 @@ from msgspec import Raw
 from esb.engine.store.records import SenderStatus
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
-from esb.features.counters.owner import CounterCall, LocalOwner
 from esb.features.workers.message_forwarding import (
     AcceptRequest,
     KeyRequest,
@@ -40,7 +39,7 @@ class RequestHandler:
         wait_for_outcome: Callable[[str], Awaitable[PlanResult]],
         handlers: Mapping[type, Callable[..., Awaitable[object]]] = {},
     ) -> None:
-        kinds: list[Any] = [WorkerRequest, CounterCall, *handlers]
+        kinds: list[Any] = [WorkerRequest, *handlers]
         self._decode = msgspec.msgpack.Decoder(reduce(or_, kinds)).decode
         self._handlers = handlers
         self._store = store
@@ -60,8 +59,6 @@ class RequestHandler:
                 return await self._store.sender_status(uid)
             case KeyRequest() as asked:
                 return await asked.answer(self._store)
-            case CounterCall(inner):
-                return await LocalOwner(self._store).request(inner)
             case other:
                 return await self._handlers[type(other)](other)
 

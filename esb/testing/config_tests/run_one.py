@@ -13,7 +13,6 @@ from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.engine.format_notes import format_reason
 from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
 from esb.errors import Conflict, Invalid
-from esb.features.counters import numbers
 from esb.plugin.interfaces import Accepted, Reply
 from esb.plugin.option_types import Duration
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
@@ -72,7 +71,7 @@ async def run_test(harness: Harness, spec: TestSpec, body: bytes) -> MessageOutc
     for name, double in harness.targets.items():
         double.forget()
         double.answer(*map(_scripted_answer, spec.answers.get(name, ())))
-    await harness.bus.store.write(numbers.clear)
+    await harness.bus.services.counters.reset()
     headers = given_headers(spec)
     about = dict(spec.given.get("source", {}))
     last_row = harness.bus.store.inflight.committed[1]

@@ -30,7 +30,7 @@ from esb.engine.store.records import Settlement, SettlementResult, StoredDeliver
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.engine.store.store import Store
 from esb.errors import StoreError
-from esb.features.shadow.shadow_comparison import PAIR_KEY
+from esb.message.delivery_marks import PAIR_KEY
 from esb.message.exchange import Exchange
 from esb.plugin.interfaces import Incoming
 from esb.testing.harness import open_harness

@@ -33,7 +33,7 @@ async def test_a_store_that_counted_before_there_were_workers_stays_the_owner(tm
         await old.write(lambda transaction: serve(transaction, Count([b"a"], ["n"])))
         assert (find_retired_workers(tmp_path, 1), count_contents(tmp_path, NOW).has_counters) == ([0], True)
         owner = WorkerOwner(new, WorkerGroup(1, 1, tmp_path))
-        client = CounterClient(owner, lambda name, state, reason: healths.append(state))
+        client = CounterClient(owner, new, lambda name, state, reason: healths.append(state))
         with pytest.raises(NotAttempted, match="worker 0"):
             await client.ask(Count([b"b"], ["n"]))
         worker_folder(tmp_path, 0).mkdir()

@@ -18,6 +18,7 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.features.counters.awaited import Sending
+from esb.features.counters.owner import CounterClient
 from esb.features.counters.requests import Acknowledge, Count, Expect
 from esb.features.workers.workers_api import WorkersApi, WorkersClient, merge_metrics
 from esb.plugin.registry import load_plugins
@@ -115,7 +116,7 @@ async def test_the_page_lists_counters_and_a_refused_interchange(plant: Harness,
     sending = Sending(ticket=b"t", attempt="1", target="erp", messages=["m1"], within_s=60, parts=[part])
     refusal = Acknowledgement(id="a", key="k", title="997", refusal="the 997 rejects it")
     for request in (Count([b"t"], ["<invoices>"]), Expect(sending), Acknowledge([refusal])):
-        await plant.bus.services.ask_counters(request)
+        await plant.bus.parts[CounterClient].ask(request)
     assert "&lt;invoices&gt;" in await text_of(client, "/ui/system")
     overview = await text_of(client, "/")
     assert "Interchange 7 to &lt;SHOP&gt; (message m1) is refused" in overview

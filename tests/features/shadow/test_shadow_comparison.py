@@ -20,6 +20,7 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.shadow import endpoints as comparing
 from esb.features.shadow import shadow_answers
 from esb.features.shadow.shadow_answers import Difference
+from esb.features.shadow.shadow_comparison import compare_stored
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -63,7 +64,7 @@ async def send(bus: Harness, *numbers: int) -> None:
 async def count_differences(bus: Harness) -> dict[str, int]:
     """How often what differed."""
     await bus.settled()
-    await bus.bus.shadow_comparer.compare()
+    await compare_stored(bus.bus)
     return {item.what: item.n for item in await found(bus)}
 
 
@@ -125,7 +126,7 @@ async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_wait
         assert (state.state, len(bus.targets["old"].received)) == ("dead", 3)
         assert await bus.bus.store.query(shadow_answers.count_waiting) == {"erp": 1}
         await bus.apply_config(text.replace("compare = true", "compare = false"))
-        await bus.bus.shadow_comparer.compare()
+        await compare_stored(bus.bus)
         assert await bus.bus.store.query(shadow_answers.count_waiting) == {}
 
 

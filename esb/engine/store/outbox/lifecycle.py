@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -29,7 +29,6 @@ from esb.engine.store.records import (
     StoredDelivery,
     is_slip,
 )
-from esb.features.shadow import shadow_answers
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.remote_steps import Answer
 
@@ -168,7 +167,10 @@ def _count_delivered(transaction: Transaction, rows: Sequence[StoredDelivery], l
         entries.add_message(route, hour * HOUR_S, state, count)
 
 
-def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
+OnSettled = Callable[[Transaction, Settlement], None]
+
+
+def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSettled] = ()) -> SettlementResult:
     """Settles one outcome with everything that follows: attempt, message, order key, reply. Settling twice changes
     nothing."""
     row = item.delivery
@@ -198,7 +200,8 @@ def settle(transaction: Transaction, item: Settlement) -> SettlementResult:
     promoted = _update_line(transaction, item, after, key) if line is not None else []
     fate = found[8] if ended is None else _close_delivery(transaction, row, after, found)
     if item.shadow_answer is not None and ended is not None:
-        shadow_answers.save_answer(transaction, item.shadow_answer, row.uid)
+        for save in on_settled:
+            save(transaction, item)
     if RESPONSE_ROUTE_KEY in row.values:
         responses.pass_on(transaction, item, after)
     if item.answer is not None:

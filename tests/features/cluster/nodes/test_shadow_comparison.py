@@ -11,6 +11,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.features.shadow import shadow_answers
+from esb.features.shadow.shadow_comparison import compare_stored
 from esb.plugin.interfaces import Reply
 
 CONFIG = (
@@ -32,7 +33,7 @@ async def test_answers_of_any_nodes_are_compared_where_the_message_was_accepted(
             await one.send(f'{{"n": {number}}}')
 
         async def is_compared() -> bool:
-            await one.bus.shadow_comparer.compare()
+            await compare_stored(one.bus)
             return [(item.what, item.n) for item in await one.bus.store.query(shadow_answers.read_differences)] == [
                 ("total", 20)
             ]
