@@ -32,7 +32,7 @@ from support.waiting import until
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 from esb.config.loader import load
-from esb.features.alerts.gauges import Details
+from esb.features.alerts.gauges import Details, alarm_gauges
 from esb.plugin.extras import EXTRAS
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import load_plugins
@@ -440,16 +440,15 @@ def exported() -> dict[str, set[str]]:
     metrics.delivered("r", "t", 1.0, 1.0)
     target = {"name": "t", "waiting": 1, "dead": 1, "parked": 1, "oldest": None}
     problem = {"component": "store", "state": "down", "reason": "full"}
-    text = metrics.render(
-        {
-            **WELL,
-            "routes": [{"name": "r", "open": 0, "last": "2020-01-01T00:00:00+00:00"}],
-            "targets": [target],
-            "problems": [problem],
-            "nodes": [{"name": "b", "silent": True}],
-        },
-        Details(certificates=[{"file": "f", "ends": "2020-01-01T00:00:00+00:00"}]),
-    )
+    status = {
+        **WELL,
+        "routes": [{"name": "r", "open": 0, "last": "2020-01-01T00:00:00+00:00"}],
+        "targets": [target],
+        "problems": [problem],
+        "nodes": [{"name": "b", "silent": True}],
+    }
+    details = Details(certificates=[{"file": "f", "ends": "2020-01-01T00:00:00+00:00"}])
+    text = metrics.render(status, alarm_gauges(status, details))
     found = re.findall(r"^(esb_\w+)(?:\{(.*)\})? ", text.decode(), re.MULTILINE)
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in found}
 

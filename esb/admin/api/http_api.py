@@ -68,8 +68,7 @@ from esb.config.sections.expressions import bus_time_zone
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
-from esb.features.alerts.gauges import read_details
-from esb.hooks import call_hook, esb_serve
+from esb.hooks import call_hook, esb_serve, esb_status
 from esb.network.server_tls import ServerTls
 
 log = logging.getLogger("esb.admin")
@@ -231,7 +230,9 @@ class AdminApi:
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         require_role(principal_of(request), "viewer")
-        body = self._metrics.render(await read_status(self._control, {}), await read_details(self._control))
+        status = await read_status(self._control, {})
+        gauges = [gauge for part in call_hook(esb_status) for gauge in await part.gauges(self._control, status)]
+        body = self._metrics.render(status, gauges)
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
     async def _serve_openapi(self, request: web.Request) -> web.Response:

@@ -14,8 +14,6 @@ from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.format_notes import format_reason, format_title
 from esb.features.cluster.cluster_status import dead_node_problems
-from esb.features.encryption.status import encryption_problems
-from esb.features.quality import field_profile
 from esb.hooks import call_hook, esb_status
 
 MAX_FORMAT_PROBLEMS: Final = 10
@@ -58,27 +56,15 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """The problems of the status, without alerts."""
+    """The problems of the status."""
     return [
         *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
         *_login_problems(control),
         *_maintenance_problems(control),
-        *await encryption_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
-        *await _drift_problems(control),
         *_format_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
-    ]
-
-
-async def _drift_problems(control: ControlBus) -> list[ProblemJson]:
-    """Routes whose messages differ from the usual ones. The bus stays ready."""
-    drift = await control.query(field_profile.read_news)
-    do = "esb quality"
-    return [
-        {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: {do}"}
-        for route, news in drift.items()
     ]
 
 

@@ -11,7 +11,6 @@ from prometheus_client import CollectorRegistry, Counter, Histogram, Metric, Sum
 
 from esb.admin.monitoring.incidents import Status
 from esb.admin.monitoring.status_gauges import status_gauges
-from esb.features.alerts.gauges import Details, alarm_gauges
 from esb.redaction import printable
 
 BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
@@ -86,9 +85,9 @@ class Metrics:
     def stalled(self, name: str, seconds: float, /) -> None:
         self._stalls.labels(printable(name)).observe(seconds)
 
-    def render(self, status: Status, details: Details = Details()) -> bytes:
-        """The counters and the gauges of a status, in the text format."""
-        return write_metrics([*self.registry.collect(), *status_gauges(status), *alarm_gauges(status, details)])
+    def render(self, status: Status, gauges: Iterable[Metric] = ()) -> bytes:
+        """The counters, the gauges of a status, and further gauges, in the text format."""
+        return write_metrics([*self.registry.collect(), *status_gauges(status), *gauges])
 
 
 class _Collected(Struct, frozen=True):

@@ -22,7 +22,6 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.outbox import accounting
-from esb.features.alerts.records import IncidentJson, channel_problems, incident_json, read_incidents
 from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, list_node_states
 from esb.hooks import call_hook, esb_status
 
@@ -62,6 +61,22 @@ class HeldCounts(TypedDict):
     quarantine: NotRequired[int]
 
 
+class IncidentJson(TypedDict):
+    name: Identity[str]
+    subject: str
+    condition: str
+    severity: str
+    summary: str
+    also: list[str]
+    alerts: list[str]
+    since: str
+    resolved: str | None
+    command: str
+    page: str
+    notified: list[str]
+    unsent: list[str]
+
+
 class BusStatus(TypedDict):
     bus: str
     running: bool
@@ -91,7 +106,6 @@ class BusStatus(TypedDict):
 async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     """Routes, targets, the backlog, dead letters and problems."""
     stored = await read_stored_figures(control)
-    incidents = await read_incidents(control.query)
     running = control.bus is not None
     status: BusStatus = {
         "bus": control.config.bus.name,
@@ -100,8 +114,8 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "accepting": control.bus is not None and control.bus.accepting,
         "table": str(control.config.file),
         "hash": control.config.hash,
-        "problems": [*await list_problems(control), *channel_problems(incidents)],
-        "alerts": [incident_json(item) for item in incidents if item.resolved is None],
+        "problems": await list_problems(control),
+        "alerts": [],
         "totals_balance": await control.query(accounting.totals_balance),
         "nodes": list_node_states(control.bus),
         "queues_gone": count_lost_queues(control.bus),

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+    from esb.admin.monitoring.incidents import Status
 
 
 async def _no_fields(control: ControlBus) -> Mapping[str, object]:
@@ -18,6 +24,14 @@ async def _no_problems(control: ControlBus) -> Sequence[ProblemJson]:
     return ()
 
 
+async def _no_names(control: ControlBus) -> Mapping[str, list[str]]:
+    return {}
+
+
+async def _no_gauges(control: ControlBus, status: Status) -> Iterable[Metric]:
+    return ()
+
+
 class StatusPart(Struct, frozen=True, kw_only=True):
     """The result of the hook `esb_status`."""
 
@@ -25,3 +39,7 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Values for `BusStatus`, in the place of its empty ones."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_problems
     """Problems with which the bus stays ready."""
+    names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names
+    """Lists for `Summary`, in the place of its empty ones."""
+    gauges: Callable[[ControlBus, Status], Awaitable[Iterable[Metric]]] = _no_gauges
+    """Further gauges for one scrape of `/metrics`."""

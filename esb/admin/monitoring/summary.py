@@ -8,7 +8,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.admin.store import route_figures
 from esb.config.sections.table_uses import find_table_uses
-from esb.features.alerts.records import read_incidents
+from esb.hooks import call_hook, esb_status
 
 
 class Summary(TypedDict):
@@ -21,9 +21,8 @@ class Summary(TypedDict):
 async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
     """The names of routes, targets, tables and open incidents, and the number of held items of each kind."""
     config = control.config
-    alerts = [item.id for item in await read_incidents(control.query) if item.resolved is None]
     names = sorted({use.name for use in find_table_uses(config)})
-    return {
-        "named": {"routes": list(config.routes), "targets": list(config.targets), "tables": names, "alerts": alerts},
-        "held": await control.query(route_figures.count_by_queue),
-    }
+    named = {"routes": list(config.routes), "targets": list(config.targets), "tables": names, "alerts": []}
+    for part in call_hook(esb_status):
+        named.update(await part.names(control))
+    return {"named": named, "held": await control.query(route_figures.count_by_queue)}

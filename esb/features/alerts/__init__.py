@@ -7,13 +7,18 @@ Begin with `watcher.py`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+    from esb.admin.control_bus import ControlBus
     from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.incidents import Status
+    from esb.admin.monitoring.status_part import StatusPart
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
@@ -31,3 +36,17 @@ def esb_endpoints() -> Sequence[Endpoint]:
     from esb.features.alerts.endpoints import ENDPOINTS
 
     return ENDPOINTS
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.alerts.records import channel_problems, read_open_names, read_status_fields
+
+    return StatusPart(fields=read_status_fields, problems=channel_problems, names=read_open_names, gauges=_read_gauges)
+
+
+async def _read_gauges(control: ControlBus, status: Status) -> Iterable[Metric]:
+    from esb.features.alerts.gauges import alarm_gauges, read_details
+
+    return alarm_gauges(status, await read_details(control))

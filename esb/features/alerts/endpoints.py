@@ -6,13 +6,14 @@ from esb.admin.access.own_entries import shows_incident
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint
+from esb.admin.monitoring.status import IncidentJson
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import Action, Flag
 from esb.errors import describe
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.figures import read_figures
 from esb.features.alerts.notification import describe_test
-from esb.features.alerts.records import IncidentJson, incident_json, read_incidents
+from esb.features.alerts.records import incident_json, read_incidents
 
 
 class AlertsRequest(TypedDict, total=False):

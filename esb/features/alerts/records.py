@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, Literal, TypedDict, get_args
+from typing import Final, Literal, get_args
 
 import msgspec
 from msgspec import Struct
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import IncidentJson
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.features.alerts import alert_incidents
@@ -99,22 +98,6 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
         return self.findings[0] if self.findings else self.worst
 
 
-class IncidentJson(TypedDict):
-    name: Identity[str]
-    subject: str
-    condition: Kind
-    severity: str
-    summary: str
-    also: list[str]
-    alerts: list[str]
-    since: str
-    resolved: str | None
-    command: str
-    page: str
-    notified: list[str]
-    unsent: list[str]
-
-
 async def read_incidents(query: Query) -> list[AlertIncident]:
     """The incidents in a store, the newest first."""
     found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_incidents))
@@ -153,8 +136,19 @@ def list_other_titles(incident: AlertIncident) -> list[str]:
     return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
 
 
-def channel_problems(incidents: Iterable[AlertIncident]) -> list[ProblemJson]:
+async def read_status_fields(control: ControlBus) -> dict[str, list[IncidentJson]]:
+    """The open incidents for the status."""
+    return {"alerts": [incident_json(item) for item in await read_incidents(control.query) if item.resolved is None]}
+
+
+async def read_open_names(control: ControlBus) -> dict[str, list[str]]:
+    """The ids of the open incidents for the summary."""
+    return {"alerts": [item.id for item in await read_incidents(control.query) if item.resolved is None]}
+
+
+async def channel_problems(control: ControlBus) -> list[ProblemJson]:
     """A problem of the status for each channel that does not accept a notification."""
+    incidents = await read_incidents(control.query)
     errors = {notice.channel: notice.error for item in incidents for notice in item.unsent if notice.error}
     return [
         {

@@ -12,6 +12,7 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
 
 
 @hook
@@ -19,3 +20,11 @@ def esb_endpoints() -> Sequence[Endpoint]:
     from esb.features.quality.endpoints import ENDPOINTS
 
     return ENDPOINTS
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.quality.endpoints import drift_problems
+
+    return StatusPart(problems=drift_problems)

@@ -14,7 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, Count
-from esb.admin.serializers import NamedCount, NamedTime, WithNext, format_time
+from esb.admin.serializers import NamedCount, NamedTime, ProblemJson, WithNext, format_time
 from esb.config.model import RouteSpec
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -109,6 +109,15 @@ async def list_drift(control: ControlBus) -> list[RouteDrift]:
         {"name": route, "news": [{"name": text, "first": format_time(at)} for text, at in item.news.items()]}
         for route, item in (await control.query(field_profile.read_baselines)).items()
         if item.news
+    ]
+
+
+async def drift_problems(control: ControlBus) -> list[ProblemJson]:
+    """Routes whose messages differ from the usual ones. The bus stays ready."""
+    drift = await control.query(field_profile.read_news)
+    return [
+        {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: esb quality"}
+        for route, news in drift.items()
     ]
 
 
