@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import promote_automatically, set_files_notice
-from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
@@ -42,8 +41,6 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys,
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.features.alerts.watcher import run_alerts
 from esb.features.canary import canary_control
-from esb.features.drafts.startup import close_interrupted
-from esb.features.tables.upkeep import keep_tables
 from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
@@ -312,13 +309,11 @@ async def _run_bus(
                 adapt_config=adapt_config,
             )
         )
-        await close_interrupted(create_control_bus(bus))
         await canary_control.start_configured(bus)
         if group is None:
             bus.tasks.start(promote_automatically(bus), name="canary promotion")
         address = await stack.enter_async_context(serve_api(bus, metrics))
         bus.tasks.start(run_alerts(bus), name="alerts")
-        bus.tasks.start(keep_tables(create_control_bus(bus)), name="changes of tables")
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         await _wait_for_sources(bus, stopping)

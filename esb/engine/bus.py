@@ -56,7 +56,6 @@ from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison
 from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.sender_digests import SenderDigests
-from esb.features.tables.row_uses import RowUses
 from esb.features.workers.rpc_server import AllWorkers, RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_open, esb_slots
@@ -89,7 +88,7 @@ class Bus:
         self.adapt_config = slots.adapt_config
         self.started = clock.now()
         self.accepting = True
-        self.change_lock, self.table_lock = asyncio.Lock(), asyncio.Lock()
+        self.change_lock = asyncio.Lock()
         self.format_notes = FormatNotes(running, clock)
         services.format.on_note = self.format_notes.add
         self.counters = QualityCounters(slots.counters)
@@ -101,7 +100,6 @@ class Bus:
         self.replies, self.policies = replies_of(config), policies_of(config)
         self.pending_replies = PendingReplies(clock)
         self.planners = setup.planners
-        self.row_uses = RowUses(running, self.planners, store)
         self.canary = CanarySlot(running, self.planners)
         self.subscriptions = Subscriptions(store)
         services.subscriptions = self.subscriptions.events
@@ -219,7 +217,6 @@ class Bus:
             "pruning": self._prune,
             "retain.space": store.check_space,
             "data quality figures": lambda: self.counters.save(store),
-            "the use of rows": self.row_uses.save,
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
             "deliveries of removed targets": self._park_orphans_unless_changing,
@@ -387,4 +384,3 @@ async def open_bus(
                 await bus.drain()
             await bus.cluster.node.stop_publishing()
             await bus.counters.save(store)
-            await bus.row_uses.save()

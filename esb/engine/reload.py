@@ -149,7 +149,6 @@ def _check_accepting(bus: Bus) -> None:
 def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     """Replaces the parts of the bus. It does not wait, so that no message sees a mixture."""
     before, config = bus.config, ready.config
-    bus.row_uses.collect()
     for step in ready.steps:
         step.before_swap()
     running = bus.running

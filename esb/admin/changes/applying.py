@@ -42,7 +42,6 @@ from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
-from esb.features.drafts.startup import import_drafts
 from esb.features.workers.other_stores import import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 
@@ -96,7 +95,7 @@ def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) 
 
 async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None) -> tuple[Config, Registry]:
     """Loads the configuration in a thread and adapts it to this process. Raises ConfigError."""
-    async with bus.table_lock:  # files that were read before a table is applied would take it back
+    async with bus.parts[ChangeState].files_lock:
         with building_config():
             config, registry = await asyncio.to_thread(_load, bus.config, bus.registry, snapshot)
     return bus.adapt_config(config), registry
@@ -371,7 +370,6 @@ async def begin(bus: Bus) -> None:
     last plan moved them."""
     await import_holds(bus)
     await import_history(bus)
-    await import_drafts(bus)
     made = await bus.store.query(read_history, 10_000)
     last = made[0].plan if made else Plan("", "")
     if made and last.after == bus.config.hash:

@@ -3,6 +3,7 @@ can be applied."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Collection
 from functools import partial
@@ -31,6 +32,8 @@ class ChangeState(Struct):
     """Set when the running configuration lacks approvals."""
     tested_reload: str = ""
     """The plan of the last reload whose dry run found no risk."""
+    files_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held to read the files, and to write and apply one. Files that were read earlier would undo that change."""
 
 
 class NotApproved(EsbError):

@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
+
+
+@hook
+@asynccontextmanager
+async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    if not bus.is_test:
+        from esb.admin.control_bus import create_control_bus
+        from esb.features.drafts.startup import close_interrupted, import_drafts
+
+        bus.on_start += [partial(import_drafts, bus), partial(close_interrupted, create_control_bus(bus))]
+    yield
 
 
 @hook

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,9 +13,36 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.cli.cli_part import CliPart
+    from esb.engine.bus import Bus
+    from esb.engine.reload import ChangeSteps
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page", "replay", "drafts")
+
+
+@hook
+@asynccontextmanager
+async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    from esb.features.tables.row_uses import UseRecorder
+
+    uses = bus.parts.add(UseRecorder(bus.running, bus.planners, bus.store))
+    bus.maintenance.add("the use of rows", uses.save)
+    if not bus.is_test:
+        from esb.features.tables.upkeep import keep_tables
+
+        bus.background["changes of tables"] = partial(keep_tables, bus)
+    try:
+        yield
+    finally:
+        await uses.save()
+
+
+@hook
+def esb_change(bus: Bus) -> ChangeSteps:
+    from esb.engine.reload import ChangeSteps
+    from esb.features.tables.row_uses import UseRecorder
+
+    return ChangeSteps(before_swap=bus.parts[UseRecorder].collect)
 
 
 @hook

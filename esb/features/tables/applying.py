@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
 from esb.admin.request_types import OnBehalf
@@ -43,7 +44,7 @@ def _outcome(caller: OnBehalf, table: Table, draft: Draft) -> Outcome:
 
 
 async def _save_state(control: ControlBus, request: DraftAction, table: Table, draft: Draft, what: str) -> Outcome:
-    async with control.require_bus().table_lock:
+    async with control.require_bus().parts[ChangeState].files_lock:
         return _outcome(request, table, await save_draft(control, draft, action=_action(request, what)))
 
 
@@ -103,7 +104,7 @@ async def reject_draft(control: ControlBus, request: DraftAction) -> Outcome:
 
 async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
     """Deletes a draft."""
-    async with control.require_bus().table_lock:
+    async with control.require_bus().parts[ChangeState].files_lock:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
         (rights.require_responsible if table.read_only else rights.require_editor)(request, table)
         await control.access.commit(lambda transaction: drafts.delete_draft(transaction, draft.id, draft.revision))
@@ -135,7 +136,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     bus = control.require_bus()
     if (await exchange(control)).alone:
         raise Busy("the broker is away, so the other nodes cannot get the change; try again later")
-    async with bus.table_lock:
+    async with bus.parts[ChangeState].files_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
         _check_rights(table, draft)
         last = max((item.at for item in await control.query(table_history.read_changes, table.name, 1)), default=0.0)

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.admin.request_types import OnBehalf
@@ -33,7 +34,7 @@ MAX_ROWS: Final = 200_000
 
 async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
     """Changes a draft, or makes one."""
-    async with control.require_bus().table_lock:
+    async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
         if request.get("draft"):
@@ -94,7 +95,7 @@ def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -
 
 async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
     """Adds to a draft the changes that were applied since it began, and those of the file on disk."""
-    async with control.require_bus().table_lock:
+    async with control.require_bus().parts[ChangeState].files_lock:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
         require_editor(request, table)
         content = await read_rows(control, table, draft)
@@ -114,7 +115,7 @@ async def read_contents(control: ControlBus, table: Table, change: str) -> tuple
 
 async def undo_change(control: ControlBus, request: ChangeRequest) -> Edited:
     """Makes the draft that takes one change back. Later changes stay; those of the same cells are a conflict."""
-    async with control.require_bus().table_lock:
+    async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
         before, after = await read_contents(control, table, request["change"])

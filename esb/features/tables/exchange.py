@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.members import Members
 from esb.admin.api.merge_responses import Replies
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
@@ -89,7 +90,7 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
     for text in offers:
         offer, before = msgspec.msgpack.decode(b64decode(text), type=Offer), running_replanner(bus)
         try:
-            async with bus.table_lock:
+            async with bus.parts[ChangeState].files_lock:
                 is_applied = await _adopt(control, offer)
         except EsbError as error:
             result["warnings"].append(f"the last change of {offer.changes[0].name} is not applied here: {error}")

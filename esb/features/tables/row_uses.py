@@ -16,7 +16,7 @@ KEY_SEPARATOR: Final = "\x1f"
 PRUNE_AFTER_ROWS: Final = 100_000
 
 
-class RowUses:
+class UseRecorder:
     """Uses are stored under the section of their table, such as `lookup.plants`."""
 
     def __init__(self, running: RunningConfig, planners: PlanRegistry, store: Store) -> None:

@@ -101,7 +101,7 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
 
 
 async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
-    """Runs, writes and records a change. The caller holds `bus.table_lock`. Raises TableConflict, ConfigError and
+    """Runs, writes and records a change. The caller holds `files_lock`. Raises TableConflict, ConfigError and
     StoreError."""
     running, (_, content) = bus.config, await asyncio.to_thread(unpack_contents, contents)
     version = version_of(await read_running(bus, change.name))
@@ -203,7 +203,7 @@ def _locking(data: Path) -> Iterator[None]:
 
 async def recover(bus: Bus) -> list[TableChange]:
     """Completes or drops the changes that were interrupted, and returns the completed ones. The caller holds
-    `bus.table_lock`."""
+    `files_lock`."""
     completed = []
     for change in await bus.store.query(table_history.read_pending):
         contents = await bus.store.query(table_history.read_content, change.name, change.id)
@@ -217,7 +217,7 @@ async def recover(bus: Bus) -> list[TableChange]:
 
 async def check_stored(bus: Bus) -> None:
     """Forgets a stored table once its file has the same content, and reports one that another file has displaced. The
-    caller holds `bus.table_lock`."""
+    caller holds `files_lock`."""
     for name, change in (await bus.store.query(table_history.read_newest)).items():
         path, trouble = bus.config.folder / LOOKUPS_FOLDER / name, ""
         if change.replaces and path.is_file():

@@ -8,8 +8,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.admin.control_bus import ControlBus
+from esb.admin.changes.approvals import ChangeState
+from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.config.sections.table_uses import find_table_uses
+from esb.engine.bus import Bus
 from esb.errors import EsbError, Refusal, describe
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.applying import apply_draft
@@ -28,9 +30,9 @@ EXCHANGE_EVERY: Final = 10
 """Checks between two exchanges with the other members."""
 
 
-async def keep_tables(control: ControlBus) -> None:
+async def keep_tables(bus: Bus) -> None:
     """Runs until cancelled. No failure ends the bus."""
-    bus = control.require_bus()
+    control = create_control_bus(bus)
     for number in count():
         try:
             if bus.accepting and any(use.file for use in find_table_uses(bus.config)):
@@ -43,7 +45,7 @@ async def keep_tables(control: ControlBus) -> None:
 
 async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None:
     bus = control.require_bus()
-    async with bus.table_lock:
+    async with bus.parts[ChangeState].files_lock:
         completed = await recover(bus)
         if is_thorough:
             await check_stored(bus)

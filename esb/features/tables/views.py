@@ -29,6 +29,7 @@ from esb.features.tables.files.reading import WORKBOOK_SUFFIX, refusing_as_decod
 from esb.features.tables.files.rewriting import quote_cell
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
+from esb.features.tables.row_uses import UseRecorder
 from esb.features.tables.table import Table
 from esb.message.csv_formulas import guard_cell
 from esb.plugin.on_demand import table_writer
@@ -147,7 +148,7 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
 
 async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
     """The uses of rows in this store."""
-    await control.require_bus().row_uses.save()
+    await control.require_bus().parts[UseRecorder].save()
     uses = await control.query(table_history.read_uses, request["table"], request["keys"])
     return {"uses": {key: {"used": count, "last": format_time(last)} for key, (count, last) in uses.items()}}
 
