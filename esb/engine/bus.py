@@ -50,7 +50,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
 from esb.features.canary.canary_slot import CanarySlot
-from esb.features.cluster.nodes.key_routing import add_owner_targets
+from esb.features.cluster.owner_targets import add_owner_targets
 from esb.features.encryption.key_watcher import KeyWatcher
 from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison

@@ -28,7 +28,7 @@ from esb.errors import Closing, ConfigError, EsbError, Problem, describe
 from esb.features.canary import canary_control as canary
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.nodes.key_routing import add_owner_targets
+from esb.features.cluster.owner_targets import add_owner_targets
 from esb.hooks import call_hook, esb_change
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets

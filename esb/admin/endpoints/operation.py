@@ -12,9 +12,9 @@ from esb.admin.operation.backup import back_up_store
 from esb.admin.operation.pauses import drain_bus, pause, resume
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH, release_source, seek_source
 from esb.admin.operation.sources import list_sources, reset_source
-from esb.admin.operation.targets import probe_target, reclaim_deliveries, retry_now
+from esb.admin.operation.targets import probe_target, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
-from esb.features.cluster.endpoints import forget_node, list_nodes
+from esb.features.cluster.endpoints import forget_node, list_nodes, reclaim_deliveries
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(

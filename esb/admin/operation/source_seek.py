@@ -14,6 +14,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, SourceNotClosed, check_name, parse_action, parse_time
 from esb.admin.request_types import ReleaseSourceRequest, SeekSourceRequest
 from esb.admin.serializers import WithNext
+from esb.admin.store.source_positions import read_all_positions
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
 from esb.config.model import SourceSpec
@@ -22,7 +23,6 @@ from esb.engine.ingress.source_runner import sources_of
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe
-from esb.features.workers.other_positions import read_all_positions
 from esb.plugin.interfaces import Seek
 from esb.redaction import printable
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, parse_action
-from esb.admin.request_types import ForgetNodeRequest, NoParameters
+from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
+from esb.admin.request_types import ForgetNodeRequest, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.standalone import AnyMembership
@@ -90,3 +90,19 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
     await control.record_action(action, f"node {absent[0].id}")
     peers.forget(absent[0], action.actor)
     return {"forgotten": name, "next": "esb nodes"}
+
+
+class Reclaimed(WithNext):
+    reclaimed: int
+
+
+async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Reclaimed:
+    """Makes deliveries due again that the broker had for a target, with the same ids. The target may have left the
+    configuration."""
+    bus = control.require_bus()
+    if not bus.cluster.node.is_clustered:
+        raise BadRequest("this bus runs without a broker: no deliveries are in one")
+    target = check_name("target", request["target"], {*control.config.targets, *bus.cluster.node.removed_targets})
+    count = await bus.cluster.node.reclaim(target)
+    await control.record_action(parse_action(request, "reclaim"), f"target {target}")
+    return {"reclaimed": count, "next": f"esb waiting --target {target}"}

@@ -3,31 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from collections.abc import Sequence
 from pathlib import Path
 from time import monotonic
-from typing import Final, TypeVar
+from typing import Final
 
+from esb.admin.store.source_positions import query_each, read_highest_positions
 from esb.engine.store.outbox import positions
 from esb.engine.store.records import SAVED_ELSEWHERE
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.errors import StoreError
 from esb.message.ids import uid_of_source_id
 from esb.plugin.interfaces import Incoming
 
-T = TypeVar("T")
-
 HELD_S: Final = 1.0
 """Seconds after its last message in which a partition is taken to be still with this worker."""
-
-
-def read_all_positions(data: Path, source: str) -> dict[str, int]:
-    """The highest position of each partition of a source in all stores, also in those whose worker is away. Raises
-    StoreError."""
-    return _read_positions(find_stores(data).values(), source)
 
 
 class RepeatFinder:
@@ -70,7 +60,7 @@ class RepeatFinder:
         self, route: str, source: str, messages: Sequence[Incoming]
     ) -> tuple[dict[str, int], dict[int, str]]:
         folders = [folder for number, folder in find_stores(self._data).items() if number != self._number]
-        elsewhere = _read_positions(folders, source)
+        elsewhere = read_highest_positions(folders, source)
         uids = {
             at: uid_of_source_id(route, item.source_id)
             for at, item in enumerate(messages)
@@ -78,22 +68,5 @@ class RepeatFinder:
             and item.position is not None
             and item.position.offset <= elsewhere.get(item.position.partition, -1)
         }
-        stored = _query_each(folders if uids else (), lambda db: positions.find_stored(db, list(uids.values())))
+        stored = query_each(folders if uids else (), lambda db: positions.find_stored(db, list(uids.values())))
         return elsewhere, {at: uid for at, uid in uids.items() if any(uid in known for known in stored)}
-
-
-def _read_positions(folders: Iterable[Path], source: str) -> dict[str, int]:
-    return positions.highest(_query_each(folders, lambda db: positions.read_positions(db, source)))
-
-
-def _query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
-    """The results of the stores in these folders, without those that are just being created."""
-    results: list[T] = []
-    for folder in folders:
-        try:
-            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
-                if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
-                    results.append(query(db))
-        except sqlite3.Error as error:
-            raise as_store_error(error, folder / DATABASE_NAME) from error
-    return results

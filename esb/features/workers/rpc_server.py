@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
+from esb.admin.store.source_positions import read_all_positions
 from esb.engine.store.records import SenderStatus
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
@@ -23,7 +24,6 @@ from esb.features.workers.message_forwarding import (
     to_incoming,
     to_result,
 )
-from esb.features.workers.other_positions import read_all_positions
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.interfaces import Accept, PlanResult
 

@@ -20,14 +20,10 @@ from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
 from esb.features.cluster.nodes.member_list import Member
 from esb.features.cluster.nodes.membership import Membership
+from esb.features.cluster.owner_targets import LOCK_POLL_S, PARTITION_COUNT, order_key
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.features.cluster.rabbitmq.topology import Topology, partition_of
-
-PARTITION_COUNT = 8
-"""Partitions of the order keys of a group."""
-LOCK_POLL_S = 0.05
-"""Seconds between two checks of whether the owners are known on the current connection."""
 
 log = logging.getLogger("esb.cluster")
 
@@ -40,11 +36,6 @@ UNOWNED_TIMEOUT_S = 10.0
 REBALANCE_INTERVAL_S = 10.0
 """Seconds between two checks for partitions to hand to a new node, and for partitions that other nodes have
 released."""
-
-
-def order_key(name: GroupKey) -> str:
-    """The order key of an aggregation group's messages, which also determines their partition."""
-    return f"{name.step} {name.key}"
 
 
 class PartitionConsumer(Protocol):

@@ -7,16 +7,13 @@ route. This delivery passes through the partition queue of the key like any othe
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, TargetSpec
-from esb.config.sections.stateful import is_stateful
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
@@ -29,20 +26,22 @@ from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, Sto
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.nodes.key_partitions import LOCK_POLL_S, PARTITION_COUNT, KeyPartitions, order_key
+from esb.features.cluster.owner_targets import (
+    LOCK_POLL_S,
+    order_key,
+)
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.store import key_owner_messages
-from esb.plugin.interfaces import Component, Context, Receipt
+from esb.plugin.interfaces import Receipt
 from esb.plugin.remote_steps import Answer
+
+if TYPE_CHECKING:
+    from esb.features.cluster.nodes.key_partitions import KeyPartitions
 
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""
 _MESSAGE_VALUE = "message"
-
-
-class Options(Struct, frozen=True):
-    """The target to key owners has no options."""
 
 
 class ForwardedState(Struct, frozen=True, kw_only=True):
@@ -58,33 +57,6 @@ class ForwardedState(Struct, frozen=True, kw_only=True):
 
 _encode = msgspec.json.Encoder(enc_hook=str).encode
 _decode = msgspec.json.Decoder(ForwardedState).decode
-
-
-@asynccontextmanager
-async def _open(options: Options, context: Context) -> AsyncIterator[None]:
-    yield None
-
-
-OWNER = Component(
-    kind="target", name="owner", about="The nodes that keep the state of a route", options=Options, main="", open=_open,
-    example="", idempotent="yes",
-)  # fmt: skip
-
-
-def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:
-    """The configuration with a further target for each route that keeps state. Without a broker the target is added
-    only while deliveries for it remain from a time with one (`has_deliveries`)."""
-    owner_targets = [_owner_target(route) for route in config.routes.values() if is_stateful(route)]
-    needed = {way.name: way for way in owner_targets if config.bus.broker != "embedded" or has_deliveries(way.name)}
-    return replace(config, targets={**config.targets, **needed}) if needed else config
-
-
-def _owner_target(route: RouteSpec) -> TargetSpec:
-    return TargetSpec(
-        name=f"{KEY_OWNER_PREFIX}{route.name}", component=OWNER, options=Options(), place=("route", route.name),
-        owner=route.owner,
-        about=f"to the nodes that have the keys of {route.name}", partitions=PARTITION_COUNT, when_stuck="skip",
-    )  # fmt: skip
 
 
 def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from esb.engine.peers import Notice
-from esb.features.cluster.nodes.key_partitions import PARTITION_COUNT, KeyPartitions
+from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.member_list import Member, MemberList
+from esb.features.cluster.owner_targets import PARTITION_COUNT
 from esb.features.cluster.rabbitmq.topology import Topology
 
 

@@ -1,0 +1,38 @@
+"""Reads the positions of a source in all stores of a data folder, and its checkpoint in the files beside them."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import TypeVar
+
+from esb.engine.store.outbox import positions
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
+
+T = TypeVar("T")
+
+
+def read_all_positions(data: Path, source: str) -> dict[str, int]:
+    """The highest position of each partition of a source in all stores, also in those whose worker is away. Raises
+    StoreError."""
+    return read_highest_positions(find_stores(data).values(), source)
+
+
+def read_highest_positions(folders: Iterable[Path], source: str) -> dict[str, int]:
+    return positions.highest(query_each(folders, lambda db: positions.read_positions(db, source)))
+
+
+def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
+    """The results of the stores in these folders, without those that are just being created."""
+    results: list[T] = []
+    for folder in folders:
+        try:
+            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
+                if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
+                    results.append(query(db))
+        except sqlite3.Error as error:
+            raise as_store_error(error, folder / DATABASE_NAME) from error
+    return results

@@ -1,0 +1,58 @@
+"""The targets that lead to the owners of keys. Every bus imports this module; `nodes/key_routing.py` does the work."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.sections.stateful import is_stateful
+from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.staged.store.key_owners import (
+    KEY_OWNER_PREFIX,
+)
+from esb.plugin.interfaces import Component, Context
+
+PARTITION_COUNT = 8
+"""Partitions of the order keys of a group."""
+LOCK_POLL_S = 0.05
+"""Seconds between two checks of whether the owners are known on the current connection."""
+
+
+def order_key(name: GroupKey) -> str:
+    """The order key of an aggregation group's messages, which also determines their partition."""
+    return f"{name.step} {name.key}"
+
+
+class Options(Struct, frozen=True):
+    """The target to key owners has no options."""
+
+
+@asynccontextmanager
+async def _open(options: Options, context: Context) -> AsyncIterator[None]:
+    yield None
+
+
+OWNER = Component(
+    kind="target", name="owner", about="The nodes that keep the state of a route", options=Options, main="", open=_open,
+    example="", idempotent="yes",
+)  # fmt: skip
+
+
+def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:
+    """The configuration with a further target for each route that keeps state. Without a broker the target is added
+    only while deliveries for it remain from a time with one (`has_deliveries`)."""
+    owner_targets = [_owner_target(route) for route in config.routes.values() if is_stateful(route)]
+    needed = {way.name: way for way in owner_targets if config.bus.broker != "embedded" or has_deliveries(way.name)}
+    return replace(config, targets={**config.targets, **needed}) if needed else config
+
+
+def _owner_target(route: RouteSpec) -> TargetSpec:
+    return TargetSpec(
+        name=f"{KEY_OWNER_PREFIX}{route.name}", component=OWNER, options=Options(), place=("route", route.name),
+        owner=route.owner,
+        about=f"to the nodes that have the keys of {route.name}", partitions=PARTITION_COUNT, when_stuck="skip",
+    )  # fmt: skip
