@@ -7,7 +7,7 @@ import importlib.util
 import pkgutil
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 from typing import Any, Final
@@ -316,7 +316,8 @@ def _module_file(entry: EntryPoint) -> Path | None:
     return next((place for place in places if place.is_file()), None)
 
 
-def _shipped_modules() -> list[str]:
+@cache
+def _shipped_modules() -> Sequence[str]:
     packages = [importlib.import_module(f"esb_plugins.{name}") for name in ("adapters", "formats", "steps")]
     return sorted(f"{p.__name__}.{module.name}" for p in packages for module in pkgutil.iter_modules(p.__path__))
 

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from datetime import MAXYEAR, MINYEAR, datetime
+from functools import cache
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
@@ -111,10 +112,8 @@ class ExpressionChecker:
         """The named values of each expression of a map, once it has been checked."""
         self._problems: dict[tuple[str, bool, Scope, frozenset[Any]], ExpressionProblems] = {}
         functions = expression_functions(config, registry)
-        self._environments = {
-            scope: environment_of(config, functions, ConfigFormat(config.format), variables)
-            for scope, variables in _VARIABLES.items()
-        }
+        self._environment = cache(lambda names: environment_of(config, functions, ConfigFormat(config.format), names))
+        """The environment with these variables. Most configurations use only one scope."""
 
     def parse_expression(
         self, text: str, scope: Scope = "message", named: Mapping[str, str] | None = None
@@ -138,7 +137,7 @@ class ExpressionChecker:
 
     def new_collector(self) -> StepReads:
         """A collector for the fields of the body that texts read."""
-        return StepReads(self._config, self._environments["item"])
+        return StepReads(self._config, self._environment(_VARIABLES["item"]))
 
     def parse_in_any_scope(self, text: str, template: bool) -> list[Program]:
         """Like `parse_all`, also for an expression over an item or over a response."""
@@ -216,7 +215,7 @@ class ExpressionChecker:
         key = (text, template, scope, frozenset(named.items()))
         if key in self._problems:
             return self._problems[key]
-        environment = self._environments[scope]
+        environment = self._environment(_VARIABLES[scope])
         try:
             return environment.compile_template(text) if template else environment.compile(text, named)
         except ExpressionProblems as problems:
