@@ -6,7 +6,7 @@ DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
 BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
-SPREAD  := -q -n 3 --dist loadfile --no-loadscope-reorder
+SPREAD  := -q --processes 3
 COLLECT := $(PYTEST) --collect-only -qq >/dev/null
 PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 

@@ -6,6 +6,7 @@ import gc
 import os
 import ssl
 import sys
+import tempfile
 from collections.abc import Iterator
 from functools import cache
 from importlib.metadata import EntryPoints, entry_points
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from support import forked
 from support.paths import CORPORA
 from support.servers.apicurio import running_apicurio
 from support.servers.artemis import Artemis, running_artemis
@@ -27,8 +29,11 @@ from esb.plugin.registry import load_plugins
 
 pytest_plugins = [
     "support.tiers", "support.processor_time", "support.empty_store", "support.installed_wheel",
-    "support.servers.chromium",
+    "support.parallel", "support.servers.chromium",
 ]  # fmt: skip
+
+MEMORY_FOLDER, MIN_FREE_BYTES = "/dev/shm", 3_000_000_000
+"""The place for the files of the quick tests, and the room that it must have. The other tiers use the disk."""
 
 # Property tests are seeded, and neither an example nor its making has a time limit: the machine may be busy.
 # `--hypothesis-profile default` tries other examples with each run.
@@ -47,6 +52,16 @@ def pytest_configure(config: pytest.Config) -> None:
     # OpenSSL finds the same authorities in their folder when it needs one.
     if ssl.get_default_verify_paths().capath:
         os.environ["SSL_CERT_FILE"] = os.devnull
+    if config.getoption("--tier") == ["quick"] and "TMPDIR" not in os.environ and has_room_for_tests(MEMORY_FOLDER):
+        os.environ["TMPDIR"] = tempfile.tempdir = MEMORY_FOLDER
+
+
+def has_room_for_tests(folder: str) -> bool:
+    """In a container the folder is usually small, and its programs cannot be run."""
+    if not os.access(folder, os.W_OK):
+        return False
+    found = os.statvfs(folder)
+    return found.f_bavail * found.f_frsize > MIN_FREE_BYTES and not found.f_flag & os.ST_NOEXEC
 
 
 def pytest_collection() -> None:
@@ -60,10 +75,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if not item.get_closest_marker("corpus")]
 
 
-def pytest_collection_finish() -> None:
-    """A garbage collection through all modules and tests would hold the event loop of some test for a second."""
-    gc.collect()
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """A garbage collection through all modules and tests would hold the event loop of some test for a second. With
+    Python's own thresholds, the collector takes a tenth of the time of the tests."""
+    if session.config.getoption("--processes") > 1:
+        forked.bin_folder()  # one fork server for all of them
     gc.freeze()
+    gc.set_threshold(30_000, 5, 10)
     gc.enable()
 
 

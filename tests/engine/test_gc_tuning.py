@@ -17,7 +17,6 @@ def settled() -> Iterator[None]:
     before = gc.get_threshold()
     tune_gc()
     yield
-    gc.unfreeze()
     gc.set_threshold(*before)
 
 

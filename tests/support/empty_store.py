@@ -28,4 +28,5 @@ def empty_store_built_once(tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(migrations, "create_schema", copy_schema)
+        patch.setattr("esb.engine.store.opening.RESERVE_BYTES", 1_000_000)  # a folder in memory would fill all 64 MB
         yield

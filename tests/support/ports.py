@@ -32,6 +32,9 @@ def _own_ports() -> Iterator[int]:
     raise OSError(f"all {PARTS} parts of the ports are reserved by other test processes")
 
 
+os.register_at_fork(after_in_child=_own_ports.cache_clear)
+
+
 def free_port() -> int:
     """One that nobody has, and that no other test is given."""
     for port in itertools.islice(_own_ports(), PART):

@@ -22,6 +22,9 @@ def pytest_collection_finish() -> None:
     _counted[0] = _used_s()
 
 
+os.register_at_fork(after_in_child=pytest_collection_finish)  # the times of a fork begin at zero
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield

@@ -50,7 +50,8 @@ def servers_of(item: pytest.Item) -> list[str]:
 
 def tier_of(item: pytest.Item) -> str:
     """The most expensive tier whose mark the test has."""
-    return next((name for name in reversed(TIERS) if item.get_closest_marker(name)), "quick")
+    marks = {mark.name for mark in item.iter_markers()}
+    return next((name for name in reversed(TIERS) if name in marks), "quick")
 
 
 def in_tiers(items: list[pytest.Item], tiers: Collection[str]) -> list[pytest.Item]:

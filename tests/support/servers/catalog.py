@@ -27,6 +27,8 @@ class Server(NamedTuple):
     """The name of a server that `.ci/download` puts into DOWNLOADS, after the packages are installed."""
     is_for_soak: bool = False
     """Only `make soak` and `NEEDS` install it."""
+    is_shared: bool = False
+    """Its start takes seconds, and one instance serves all tests of a process."""
 
     @property
     def needs(self) -> str:
@@ -44,29 +46,33 @@ class Server(NamedTuple):
 
 
 SERVERS = {
-    "apicurio": Server(JAVA, "usr/bin/mvn", (), ("apicurio",), "apicurio"),
-    "artemis": Server(JAVA, "usr/bin/mvn", ("artemis",), ("artemis",), "artemis"),
+    "apicurio": Server(JAVA, "usr/bin/mvn", (), ("apicurio",), "apicurio", is_shared=True),
+    "artemis": Server(JAVA, "usr/bin/mvn", ("artemis",), ("artemis",), "artemis", is_shared=True),
     "chromium": Server("chromium", "usr/bin/chromium", ("chromium", "run-driver"), ("browser",)),
     "curl": Server("curl", "usr/bin/curl", ("curl",)),
     "dovecot": Server("dovecot-imapd", "usr/lib/dovecot/imap", ("dovecot",), ("imap_server",)),
     "gnupg": Server("gnupg", "usr/bin/gpg", ("gpg", "gpgconf")),
-    "kafka": Server(JAVA, "usr/bin/mvn", (), ("kafka",), "kafka"),
+    "kafka": Server(JAVA, "usr/bin/mvn", (), ("kafka",), "kafka", is_shared=True),
     "keycloak": Server(JAVA, "usr/bin/mvn", ("kc.sh",), ("keycloak",), "keycloak", is_for_soak=True),
     "libreoffice": Server("libreoffice-calc-nogui", "usr/lib/libreoffice/program/libsclo.so", ("soffice",)),
     "mariadb": Server("mariadb-server", "usr/sbin/mariadbd", ("mariadb-install-db", "mariadbd"), ("mariadb",)),
     "mosquitto": Server("mosquitto", "usr/sbin/mosquitto", ("mosquitto",), ("mosquitto",)),
-    "moto": Server("", "usr", ("moto_server",), ("moto",), "moto"),
+    "moto": Server("", "usr", ("moto_server",), ("moto",), "moto", is_shared=True),
     "odbc": Server("unixodbc libsqliteodbc", "usr/lib/*/odbc/libsqlite3odbc.so"),
     "pgbouncer": Server("pgbouncer", "usr/sbin/pgbouncer", ("pgbouncer",)),
     "postgres": Server("postgresql", "usr/lib/postgresql/*/bin/postgres", ("initdb", "psql"), ("postgresql",)),
     "prometheus": Server("prometheus", "usr/bin/promtool", ("promtool",)),
     "psqlodbc": Server("unixodbc odbc-postgresql", "usr/lib/*/odbc/psqlodbcw.so"),
     "rabbitmq": Server(
-        "rabbitmq-server", "usr/lib/rabbitmq/bin/rabbitmq-server", ("rabbitmq-server",), ("broker", "guarded", "strict")
+        "rabbitmq-server",
+        "usr/lib/rabbitmq/bin/rabbitmq-server",
+        ("rabbitmq-server",),
+        ("broker", "guarded", "strict"),
+        is_shared=True,
     ),
     "redis": Server("redis-server", "usr/bin/redis-server", ("redis-server",), ("redis_server",)),
     "samba": Server("samba", "usr/sbin/smbd", ("smbd", "pdbedit", "smbpasswd"), ("samba",)),
-    "seaweedfs": Server("", "usr", ("weed",), ("seaweedfs",), "seaweedfs"),
+    "seaweedfs": Server("", "usr", ("weed",), ("seaweedfs",), "seaweedfs", is_shared=True),
     "slapd": Server("slapd", "usr/sbin/slapd", ("slapd", "slapadd"), ("slapd",)),
     "socat": Server("socat", "usr/bin/socat", ("socat",)),
     "sshd": Server("openssh-server", "usr/sbin/sshd", ("sshd", "ssh-keygen"), ("sshd",)),
