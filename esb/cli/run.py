@@ -18,7 +18,7 @@ import click
 from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
-from esb.admin.changes.applying import promote_automatically, set_files_notice
+from esb.admin.changes.applying import set_files_notice
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
@@ -40,7 +40,6 @@ from esb.engine.store.sqlite.locations import check_path_length, find_stores, wo
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.features.alerts.watcher import run_alerts
-from esb.features.canary import canary_control
 from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
@@ -309,9 +308,6 @@ async def _run_bus(
                 adapt_config=adapt_config,
             )
         )
-        await canary_control.start_configured(bus)
-        if group is None:
-            bus.tasks.start(promote_automatically(bus), name="canary promotion")
         address = await stack.enter_async_context(serve_api(bus, metrics))
         bus.tasks.start(run_alerts(bus), name="alerts")
         async with bus.change_lock:  # the configuration may have changed already

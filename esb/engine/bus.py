@@ -37,7 +37,7 @@ from esb.engine.metrics import Counters, NullCounters, QualityCounters
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
 from esb.engine.running_config import RunningConfig
 from esb.engine.slots import Setup, Slots
@@ -49,7 +49,6 @@ from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
-from esb.features.canary.canary_slot import CanarySlot
 from esb.features.cluster.owner_targets import add_owner_targets
 from esb.features.encryption.key_watcher import KeyWatcher
 from esb.features.erasure.erasures import Erasures, RunningParts
@@ -100,7 +99,6 @@ class Bus:
         self.replies, self.policies = replies_of(config), policies_of(config)
         self.pending_replies = PendingReplies(clock)
         self.planners = setup.planners
-        self.canary = CanarySlot(running, self.planners)
         self.subscriptions = Subscriptions(store)
         services.subscriptions = self.subscriptions.events
         self.pauses = Pauses(config, store, services, lanes, sources)
@@ -122,7 +120,7 @@ class Bus:
             clock=clock,
             find_planner=self.planners.planner,
             is_stopped=self.planners.is_stopped,
-            current_planners=self.canary.planners,
+            current_planners=slots.planner_choice.planners,
             json=services.codec("json", {}),
             enqueue=relay.enqueue,
             send_unsaved=self._send_unsaved,
@@ -133,7 +131,7 @@ class Bus:
             wrap_stage=slots.wrap_stage,
             watchdog=self.watchdog,
         )
-        self.staged = StagedWork(stage, self.pending_replies, self.replies, self.canary, self.cluster, staged)
+        self.staged = StagedWork(stage, self.pending_replies, self.replies, slots.planner_choice, self.cluster, staged)
         relay.on_staged = self.staged.on_staged
         delivery = LaneContext(
             store=store,
@@ -168,13 +166,13 @@ class Bus:
             watchdog=self.watchdog,
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
-            choose_planner=self.canary.choose_planner,
+            choose_planner=slots.planner_choice.choose_planner,
             send_unsaved=self._send_unsaved,
         )
         self.inbound = Inbound(
             ingress, running, slots=slots,
             sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
-            canary=self.canary, counters=self.counters, tasks=tasks, end_pause=self.pauses.end_route_pause,
+            counters=self.counters, tasks=tasks, end_pause=self.pauses.end_route_pause,
         )  # fmt: skip
         key = load_key(config.data_folder) or b""
         self.drift_detector = DriftDetector(stage, self.planners.current, key)
@@ -189,9 +187,9 @@ class Bus:
         store.set_senders(Senders(self.replies))
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
-        """A canary reads the outcomes of messages from the store. Without a working store nothing could be counted."""
-        has_canary = len(self.canary.planners(rows[0].route)) > 1
-        return not has_canary and self.store.refusal is None and self.outbound.send_unsaved(rows)
+        """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""
+        has_trial = len(self.slots.planner_choice.planners(rows[0].route)) > 1
+        return not has_trial and self.store.refusal is None and self.outbound.send_unsaved(rows)
 
     @property
     def config(self) -> Config:
@@ -220,7 +218,6 @@ class Bus:
             "sender digests": lambda: self.sender_digests.send_due(self.config),
             "changes in the messages": self.drift_detector.check,
             "deliveries of removed targets": self._park_orphans_unless_changing,
-            "canary results": self.canary.update,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
             "secrets": lambda: fetch_secrets(self.config.secrets),
@@ -356,11 +353,13 @@ async def open_bus(
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)
+        running = RunningConfig(config, registry, services)
         slots = Slots(
+            planner_choice=PlannerChoice(running, planners),
             counters=counters or NullCounters(),
             adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
         )
-        setup = Setup(RunningConfig(config, registry, services), store, clock, tasks, planners, slots, is_test)
+        setup = Setup(running, store, clock, tasks, planners, slots, is_test)
         for block in call_hook(esb_slots, setup=setup):
             await slot_blocks.enter_async_context(block)
         bus = Bus(setup, workers)

@@ -25,7 +25,6 @@ from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
-from esb.features.canary.canary_slot import CanarySlot
 from esb.features.cluster.nodes.member_list import has_name
 from esb.message.source_names import source_name, source_number
 from esb.plugin.interfaces import Accepted, Incoming
@@ -46,7 +45,6 @@ class Inbound:
         planners: PlanRegistry,
         subscriptions: Subscriptions,
         cluster: Cluster,
-        canary: CanarySlot,
         counters: QualityCounters,
         slots: Slots,
         tasks: Tasks,
@@ -58,7 +56,6 @@ class Inbound:
         self._planners = planners
         self._subscriptions = subscriptions
         self._cluster = cluster
-        self._canary = canary
         self._counters = counters
         self._slots = slots
         self._tasks = tasks
@@ -131,7 +128,7 @@ class Inbound:
         replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
         context = replace(self._context, forwarding=NoForwarding())
         if self._cluster.ownership.is_planned_first(route):
-            context = replace(context, choose_planner=partial(self._canary.choose_planner, compared=True))
+            context = replace(context, choose_planner=partial(self._slots.planner_choice.choose_planner, compared=True))
         return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
 
     def acceptor_for_bus(self, route: str, name: str) -> ClosableAccept:
@@ -146,7 +143,7 @@ class Inbound:
             raise Closing(f"route {route} is stopped: {config.stopped_routes[route]}")
         sources = config.routes[route].sources
         if mark is not None:
-            # A test message meets no idempotency key of another worker or node, and takes no part in a canary.
+            # A test message meets no idempotency key of another worker or node, and takes no part in a trial.
             context = replace(
                 self._context,
                 counters=NullCounters(),

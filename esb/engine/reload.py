@@ -25,8 +25,6 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
 from esb.engine.routing.reply_correlation import Senders
 from esb.errors import Closing, ConfigError, EsbError, Problem, describe
-from esb.features.canary import canary_control as canary
-from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.owner_targets import add_owner_targets
 from esb.hooks import call_hook, esb_change
@@ -70,7 +68,6 @@ class NewConfig(Struct, frozen=True):
     services: BusServices
     planners: RoutePlanners
     lanes: Mapping[str, Lane]
-    trial: CanaryTrial | None
     steps: Sequence[ChangeSteps]
 
 
@@ -83,19 +80,18 @@ class Leftovers(Struct, frozen=True):
 
 
 async def switch_config(
-    bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, with_canary: bool = True,
+    bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, is_from_files: bool = True,
     commit: Callable[[], Awaitable[None]] | None = None,
 ) -> asyncio.Task[None]:  # fmt: skip
     """Replaces the configuration. Raises ConfigError with all problems, or StoreError; then nothing has changed.
-    `moved` says where the deliveries of removed targets go; without it they are parked. With `with_canary`, the trial
-    of the configuration starts. `commit` is awaited as the last step that can fail; it records that this configuration
-    runs.
+    `moved` says where the deliveries of removed targets go; without it they are parked. `Change` explains
+    `is_from_files`. `commit` is awaited as the last step that can fail; it records that this configuration runs.
 
     Returns a task that ends when changed and removed targets have finished their deliveries.
     """
     async with bus.change_lock:
         with building_config():
-            ready = await build_config(bus, config, registry, moved, with_canary=with_canary)
+            ready = await build_config(bus, config, registry, moved, is_from_files=is_from_files)
         await bus.planners.store_config(config)
         await bus.pauses.reload()
         await bus.subscriptions.save_position()
@@ -112,7 +108,7 @@ async def switch_config(
 
 
 async def build_config(
-    bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, with_canary: bool = True
+    bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, is_from_files: bool = True
 ) -> NewConfig:
     """Builds all parts that are new. Raises ConfigError with everything that is wrong."""
     _check_accepting(bus)
@@ -129,8 +125,7 @@ async def build_config(
         await asyncio.to_thread(services.environment.prepare)
         problems += await asyncio.to_thread(check_component_files, config, services.context)
         problems += await asyncio.to_thread(find_unlisted_hosts, config, registry, services.context)
-        trial = await canary.prepare(bus, config, registry, services, planners) if with_canary else None
-        steps = call_hook(esb_change, bus=bus, change=Change(config, registry, services, planners, with_canary))
+        steps = call_hook(esb_change, bus=bus, change=Change(config, registry, services, planners, is_from_files))
         for step in steps:
             await step.prepare()
     except ConfigError as error:
@@ -138,7 +133,7 @@ async def build_config(
     if problems:
         raise ConfigError(problems)
     lanes = {spec.name: bus.outbound.make_lane(spec, config, services) for spec in targets_to_open(bus.config, config)}
-    return NewConfig(config, registry, services, planners, lanes, trial, steps)
+    return NewConfig(config, registry, services, planners, lanes, steps)
 
 
 def _check_accepting(bus: Bus) -> None:
@@ -157,7 +152,6 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     bus.cluster.apply_config(config)
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.registry, ready.planners)
-    canary.install(bus, ready.trial)
     for step in ready.steps:
         step.after_swap()
     bus.outbound.wake(())

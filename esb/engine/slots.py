@@ -16,7 +16,7 @@ from esb.engine.delivery.sender import SendWrapper
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
 from esb.engine.metrics import Counters
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.staged.stage_context import WrapStage
 from esb.engine.store.outbox.lifecycle import OnSettled
@@ -55,6 +55,8 @@ class Slots(Struct, kw_only=True):
     """Counts messages and attempts. A feature wraps the counters that it finds here."""
     adapt_config: Callable[[Config], Config]
     """Changes each configuration that is loaded later in the way in which the first one was changed."""
+    planner_choice: PlannerChoice
+    """Its `choose_planner` decides which configuration plans a message."""
     wrap_accept: list[Callable[[ClosableAccept, Entrance], ClosableAccept]] = []
     """Each may put a wrapper in front of an acceptor. The last wrapper gets a message first."""
     accept_stages: Callable[[str], AcceptStages] = lambda route: AcceptStages()

@@ -267,7 +267,7 @@ class Harness:
     def is_idle(self) -> bool:
         """Whether nothing is in progress at this moment. `settled` waits until that stays so."""
         bus = self.bus
-        parts = (bus.store, bus.staged, bus.subscriptions, bus.watchdog, bus.canary)
+        parts = (bus.store, bus.staged, bus.subscriptions, bus.watchdog, bus.slots.planner_choice)
         if bus.store.is_reading or not all(part.is_idle for part in parts):
             return False
         return all(lane.is_idle and _is_lane_idle(lane) for lane in self.bus.outbound.lanes.values())

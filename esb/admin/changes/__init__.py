@@ -1,1 +1,1 @@
-"""Changes of the configuration: plan, apply, rollback, canary and shadow comparison."""
+"""Changes of the configuration: plan, apply, approvals and rollback."""

@@ -1,11 +1,10 @@
-"""Changes the running configuration: applies a plan, reloads the files, rolls back, promotes a canary, and keeps the
-history."""
+"""Changes the running configuration: applies a plan, reloads the files, rolls back, and keeps the history."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 
@@ -40,7 +39,7 @@ from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change,
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem, describe
-from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.workers.other_stores import import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
@@ -135,9 +134,9 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
 async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> Plan:
     """The plan with this name, for a canary's promotion or for the configuration on disk. Raises PlanOutdated and
     ConfigError."""
-    trial = bus.canary.trial
-    if trial is not None and not moved and len(name) >= 8 and trial.requested_plan.hash.startswith(name):
-        return trial.requested_plan
+    tried = bus.parts[ChangeState].trials.requested_plan()
+    if tried is not None and not moved and len(name) >= 8 and tried.hash.startswith(name):
+        return tried
     config, _ = await load_planned(bus, name, moved)
     return requested_plan(bus.config, config, moved)
 
@@ -153,7 +152,7 @@ async def apply(
         await check_approved(bus, requested_plan(bus.config, config, moved), act)
         if probe:
             await probe_new_targets(bus, config, registry)
-        await _apply(bus, config, registry, plan, act, dry=dry)
+        await apply_config(bus, config, registry, plan, act, dry=dry)
     return plan
 
 
@@ -172,7 +171,7 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
             return plan
         bus.parts[ChangeState].tested_reload = plan.hash if dry and not risks else ""
         if not risks:
-            await _apply(bus, config, registry, plan, act, dry=dry)
+            await apply_config(bus, config, registry, plan, act, dry=dry)
             return plan
     problem = Problem("S573", f"the change on disk is held back: {'; '.join(risks)}", "if it is right: esb apply")
     await asyncio.to_thread(_hold_back, bus, files, str(problem))
@@ -200,7 +199,7 @@ async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
     others = {name for name in (*before, *now) if before.get(name) != now.get(name)} - set(files)
     if others or registry is not bus.registry or config.file_texts != bus.config.file_texts:
         return False
-    await _apply(
+    await apply_config(
         bus,
         config,
         registry,
@@ -232,11 +231,11 @@ async def roll_back(bus: Bus, name: str, act: OperatorAction, *, dry: bool = Fal
     earlier, config = config.bus, _for_rollback(bus.config, config)
     plan = actual_plan(bus.config, config)
     notice = await _compare_with_disk(bus, config)
-    await _apply(bus, config, registry, plan, act, notice=notice, dry=dry)
+    await apply_config(bus, config, registry, plan, act, notice=notice, dry=dry)
     if config.bus != earlier and not dry:
         set_files_notice(bus, "; ".join(filter(None, (ADMIN_STAYS, notice))))
-    if config.bus.canary is not None and not dry:
-        await canary.discard(bus, plan.before, act)
+    if not dry:
+        await bus.parts[ChangeState].trials.on_rolled_back(config, plan, act)
     return plan
 
 
@@ -276,30 +275,28 @@ def _previous_config(made: Sequence[Change], running: str) -> str | None:
     return None
 
 
-async def _apply(
+async def apply_config(
     bus: Bus, config: Config, registry: Registry, plan: Plan, act: OperatorAction, *, notice: str = "",
-    dry: bool = False,
-    trial: CanaryTrial | None = None,
+    dry: bool = False, check: Callable[[], None] = lambda: None,
 ) -> None:  # fmt: skip
     """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
-    not come from the files on disk; such a one starts no canary. `trial` is the canary that it comes from."""
+    not come from the files on disk. `check` raises if the change is no longer wanted at the last moment."""
     if act.what not in ("rollback", LOOKUP_CHANGE):  # an ended waiver must not hold up a way back, or new rows
         await asyncio.to_thread(require_rules, config, bus.clock.now())
     if dry:
-        await build_config(bus, config, registry, plan.moved, with_canary=not notice)
+        await build_config(bus, config, registry, plan.moved, is_from_files=not notice)
         return
 
     async def sealed() -> None:
         """From here on a killed bus starts again with this configuration."""
         if bus.config.hash != plan.before:
             raise PlanOutdated("another configuration was applied in the meantime; make a new plan: esb plan")
-        if trial is not None and running_trial(bus) is not trial:
-            raise NoCanary("another configuration is on trial now: esb canary status")
+        check()
         await asyncio.to_thread(save_last_good, config)
         await asyncio.to_thread(reject_files, config, notice)
         await save_change(bus, plan, act, merge_moved_targets(bus.outbound.moved_targets, plan.moved, config))
 
-    await switch_config(bus, config, registry, plan.moved, with_canary=not notice, commit=sealed)
+    await switch_config(bus, config, registry, plan.moved, is_from_files=not notice, commit=sealed)
     set_files_notice(bus, notice)
     if act.what != LOOKUP_CHANGE:
         set_approval_warning(bus, plan, act)
@@ -307,11 +304,16 @@ async def _apply(
 
 def running_trial(bus: Bus) -> CanaryTrial:
     """The trial that runs. Raises NoCanary."""
-    trial = bus.canary.trial
+    trial = bus.parts[CanarySlot].trial
     if trial is None or trial.state != "tried":
         was = "" if trial is None else f": the last one was undone ({trial.why})"
         raise NoCanary(f"no configuration is on trial{was}")
     return trial
+
+
+def _require_trial(bus: Bus, trial: CanaryTrial) -> None:
+    if running_trial(bus) is not trial:
+        raise NoCanary("another configuration is on trial now: esb canary status")
 
 
 async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
@@ -327,7 +329,9 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
     await check_approved(bus, trial.requested_plan, act)
     remarked = VERSION_PROMOTED if trial.spec.is_config_hash else FILE_PROMOTED
     notice = remarked.format(trial.spec.candidate, bus.config.file.name)
-    await _apply(bus, trial.config, bus.registry, plan, act, notice=notice, trial=trial, dry=dry)
+    await apply_config(
+        bus, trial.config, bus.registry, plan, act, notice=notice, check=partial(_require_trial, bus, trial), dry=dry
+    )
     if not dry:
         trial.group.promote(act)
     return plan
@@ -347,13 +351,13 @@ async def promote_automatically(bus: Bus) -> None:
     """Promotes a canary as soon as it may be. Runs until cancelled."""
     while True:
         await bus.clock.sleep(PROMOTION_CHECK_S)
-        trial = bus.canary.trial
+        trial = bus.parts[CanarySlot].trial
         try:
             await promote_proven(bus)
         except (NoCanary, NotApproved):
             continue
         except (EsbError, OSError) as error:
-            if trial is None or bus.canary.trial is not trial:
+            if trial is None or bus.parts[CanarySlot].trial is not trial:
                 continue  # another configuration was applied meanwhile
             await trial.undo(
                 OperatorAction(what="canary undo", actor="bus", why=f"{CANNOT_PROMOTE}: {describe(error)}")

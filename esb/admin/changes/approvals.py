@@ -12,6 +12,7 @@ from msgspec import Struct, field
 
 from esb.admin.store import config_history
 from esb.config.locations import FilesNotice
+from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction
@@ -23,6 +24,24 @@ BREAK_GLASS = "break-glass"
 """The action of an operator who applies a plan without its signatures."""
 
 
+class Trials:
+    """The share of a configuration on trial in the changes of a bus. This one has no trial."""
+
+    def requested_plan(self) -> Plan | None:
+        """The plan that operators sign for the newest trial."""
+        return None
+
+    def config_hashes(self) -> Collection[str]:
+        """The configuration of the newest trial, also when that has ended."""
+        return ()
+
+    async def on_signed(self, plan: Plan) -> None:
+        """A plan has got another signature."""
+
+    async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
+        """An operator has returned to `config`."""
+
+
 class ChangeState(Struct):
     """The state that the changes of its configuration leave in a running bus."""
 
@@ -32,6 +51,7 @@ class ChangeState(Struct):
     """Set when the running configuration lacks approvals."""
     tested_reload: str = ""
     """The plan of the last reload whose dry run found no risk."""
+    trials: Trials = Trials()
     files_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held to read the files, and to write and apply one. Files that were read earlier would undo that change."""
 
@@ -53,8 +73,7 @@ async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:
     await bus.store.write(
         partial(config_history.save_plan, plan=plan, act=OperatorAction(what="approve", actor=signer, why=why))
     )
-    if bus.canary.trial is not None and bus.canary.trial.requested_plan == plan:
-        bus.canary.trial.is_signed = await is_signed(bus, plan, bus.config.bus.approve)
+    await bus.parts[ChangeState].trials.on_signed(plan)
     return await _signatures(bus, plan)
 
 

@@ -104,11 +104,7 @@ async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved
     signed = await approvals.sign(bus, plan, request["key"], request.get("reason", ""))
     is_complete = len(signed) >= bus.config.bus.approve
     words = " ".join([plan.hash[:12], *(f"--move {old}={new}" for old, new in moved.items())])
-    command = (
-        "esb canary status"
-        if bus.canary.trial is not None and bus.canary.trial.requested_plan == plan
-        else f"esb apply {words}"
-    )
+    command = "esb canary status" if bus.parts[ChangeState].trials.requested_plan() == plan else f"esb apply {words}"
     return {"signed": list(signed), "next": command if is_complete else f"esb approve {words}, another key"}
 
 

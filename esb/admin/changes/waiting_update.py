@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.changes.waiting_report import MAX_EXAMPLES, PARKED, REPLACED, UpdateReport, add_report, first_examples
 from esb.admin.control_bus import ControlBus
@@ -142,7 +143,7 @@ async def _no_findings() -> Findings:
 
 def _current_hashes(bus: Bus) -> list[str]:
     """The running configuration, and that of a canary, whose deliveries differ on purpose."""
-    return [bus.config.hash, *(() if bus.canary.trial is None else (bus.canary.trial.config.hash,))]
+    return [bus.config.hash, *bus.parts[ChangeState].trials.config_hashes()]
 
 
 def _in_batches(candidates: Iterable[Candidate]) -> Iterator[list[Candidate]]:

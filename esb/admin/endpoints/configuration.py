@@ -17,14 +17,6 @@ from esb.admin.changes.config_view import compare_earlier, show_config, show_con
 from esb.admin.changes.plan_process import show_plan
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.features.canary.endpoints import (
-    PromoteRequest,
-    canary_status,
-    prefer_trials,
-    promote_canary,
-    start_canary,
-    undo_canary,
-)
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
@@ -140,44 +132,5 @@ CONFIGURATION_ENDPOINTS: Final = (
         request=requests.SwitchRequest,
         ask="all_or_none",
         after_dry_run=lambda tried: {"table": tried.get("table")},
-    ),
-    Endpoint(
-        method="GET",
-        path="/canary",
-        payloads="partly",
-        payload_field="details",
-        about="The configuration that is being tested, and the results",
-        handler=canary_status,
-        merge=prefer_trials,
-        request=requests.Withholding,
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/start",
-        role="admin",
-        about="Starts the test of the configuration that [bus] canary names",
-        handler=start_canary,
-        request=requests.SwitchRequest,
-        ask="all_or_none",
-        after_dry_run=lambda tried: {"table": tried.get("table")},
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/undo",
-        role="admin",
-        about="Ends the test: the running configuration plans all messages again, on every node",
-        handler=undo_canary,
-        request=requests.Action,
-        ask="one",
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/promote",
-        role="admin",
-        about="Applies the tested configuration; with proven only if esb may do that by itself and the "
-        "test is complete",
-        handler=promote_canary,
-        request=PromoteRequest,
-        ask="all_or_none",
     ),
 )

@@ -50,8 +50,8 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
     ]
     if control.bus.store.refusal:
         problems.append({"component": "store", "state": "down", "reason": str(control.bus.store.refusal)})
-    if control.bus.canary.trial is not None and control.bus.canary.trial.alarm:
-        problems.append({"component": "canary", "state": "degraded", "reason": control.bus.canary.trial.alarm})
+    for part in call_hook(esb_status):
+        problems += part.faults(control.bus)
     return problems
 
 

@@ -119,7 +119,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "totals_balance": await control.query(accounting.totals_balance),
         "nodes": list_node_states(control.bus),
         "queues_gone": count_lost_queues(control.bus),
-        "canary": _canary_figures(control),
+        "canary": None,
         "log_lines_lost": _count_lost_log_lines() if running else 0,
         "disk_free": shutil.disk_usage(control.config.data_folder).free,
         "probes": _probe_results(control),
@@ -144,18 +144,6 @@ async def _count_held(control: ControlBus) -> list[HeldCounts]:
         for kind, count in counts.items():
             routes[-1][kind] = count
     return routes
-
-
-def _canary_figures(control: ControlBus) -> CanaryFigures | None:
-    """The state and the figures of the canary; `esb canary status` has the details."""
-    trial = None if control.bus is None else control.bus.canary.trial
-    if trial is None:
-        return None
-    counts = trial.evidence.counts
-    return {
-        "table": trial.config.hash, "state": trial.state, "same": counts["same"], "fails": counts["fails"],
-        "differ": counts["differ"], "missed": counts["missed"],
-    }  # fmt: skip
 
 
 def _connection_figures(control: ControlBus) -> list[Connections]:

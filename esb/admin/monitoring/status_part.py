@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
+from esb.engine.bus import Bus
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -37,6 +38,8 @@ class StatusPart(Struct, frozen=True, kw_only=True):
 
     fields: Callable[[ControlBus], Awaitable[Mapping[str, object]]] = _no_fields
     """Values for `BusStatus`, in the place of its empty ones."""
+    faults: Callable[[Bus], Sequence[ProblemJson]] = lambda bus: ()
+    """Problems of a running bus with which it is not ready."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_problems
     """Problems with which the bus stays ready."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from zoneinfo import ZoneInfo
 
@@ -20,8 +20,10 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
+from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
 from esb.errors import ConfigError, EsbError, Problem
+from esb.message.message import Message
 from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.routing")
@@ -151,3 +153,32 @@ class PlanRegistry:
         except (EsbError, msgspec.DecodeError) as error:
             log.error("configuration %s cannot be loaded any more: %s", config_hash[:12], error)
             return unavailable
+
+
+class PlannerChoice:
+    """Lets the running configuration plan every message. The one of a feature may put a second one on trial."""
+
+    def __init__(self, running: RunningConfig, planners: PlanRegistry) -> None:
+        self._running = running
+        self._planners = planners
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no message waits to be compared."""
+        return True
+
+    def choose_planner(self, planner: Planner, message: Message, size: int, *, compared: bool = False) -> Planner:
+        """The planner of a message. `compared`: another worker has planned this message already."""
+        return planner
+
+    def planners(self, route: str) -> Sequence[Planner]:
+        """The planners that plan the messages of a route now."""
+        planner = self._planners.current(route)
+        return () if planner is None else (planner,)
+
+    def config_hashes(self) -> Sequence[str]:
+        """The configurations that plan messages now."""
+        return (self._running.config.hash,)
+
+    def on_answered(self, route: str, uid: str) -> None:
+        """A stored message has all replies to its requests."""

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from esb.config.model import ReplySpec
 from esb.engine.cluster import Cluster
+from esb.engine.routing.plan_registry import PlannerChoice
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregator import Aggregator
 from esb.engine.staged.request_reply import RequestReply
@@ -15,7 +16,6 @@ from esb.engine.staged.stage_context import StageContext
 from esb.engine.store.records import NewMessage
 from esb.engine.store.stages import stages_of
 from esb.engine.tasks import Tasks
-from esb.features.canary.canary_slot import CanarySlot
 from esb.plugin.interfaces import PlanResult
 
 
@@ -28,7 +28,7 @@ class StagedWork:
         context: StageContext,
         pending_replies: PendingReplies,
         replies: Mapping[str, ReplySpec],
-        canary: CanarySlot,
+        choice: PlannerChoice,
         cluster: Cluster,
         recheck: asyncio.Event,
     ) -> None:
@@ -36,9 +36,9 @@ class StagedWork:
         self._recheck = recheck
         self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
         notify = self.splitter.notify
-        self.request_reply = RequestReply(context, notify, canary.on_answered, pending_replies, replies)
+        self.request_reply = RequestReply(context, notify, choice.on_answered, pending_replies, replies)
         self.aggregator = Aggregator(
-            context, canary.config_hashes, cluster.node.owns_state, notify, canary.on_answered,
+            context, choice.config_hashes, cluster.node.owns_state, notify, choice.on_answered,
             cluster.node.delivery_to_key_owner,
         )  # fmt: skip
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from esb.admin.changes.approvals import is_signed
+from esb.admin.changes.approvals import Trials, is_signed
 from esb.admin.dry_run.replan import Replanner
 from esb.admin.store import message_queries
 from esb.config.locations import read_companion_files
@@ -20,8 +20,10 @@ from esb.config.model import Canary, Config
 from esb.config.rules import find_rules
 from esb.config.tools.affected_routes import affected_routes
 from esb.engine.bus import Bus
+from esb.engine.reload import Change, ChangeSteps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
+from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.transaction import Transaction
@@ -32,6 +34,7 @@ from esb.expressions.key_template import KeyTemplate
 from esb.features.canary import queries as canary
 from esb.features.canary.canary_candidate import load_candidate
 from esb.features.canary.canary_evidence import TrialConfigs, TrialRecord, unpack
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.canary_sync import UNDONE, CanarySync
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.plugin.registry import Registry
@@ -79,19 +82,49 @@ async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bo
         return trial
 
 
-async def discard(bus: Bus, config_hash: str, act: OperatorAction) -> None:
-    """Deletes the trial of a configuration that an operator has rolled back. It does not start again by itself."""
+class CanaryTrials(Trials):
+    """Lets the trial of a bus follow signatures and rollbacks."""
 
-    def write(transaction: Transaction) -> None:
-        log_action(transaction, replace(act, what="canary undo"), f"canary {config_hash}")
-        canary.delete_trial(transaction)
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._slot = bus.parts[CanarySlot]
 
-    await bus.store.write(write)
+    def requested_plan(self) -> Plan | None:
+        return None if self._slot.trial is None else self._slot.trial.requested_plan
+
+    def config_hashes(self) -> Collection[str]:
+        return () if self._slot.trial is None else (self._slot.trial.config.hash,)
+
+    async def on_signed(self, plan: Plan) -> None:
+        if (trial := self._slot.trial) is not None and trial.requested_plan == plan:
+            trial.is_signed = await is_signed(self._bus, plan, self._bus.config.bus.approve)
+
+    async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
+        """Deletes the trial of the configuration that was left. It does not start again by itself."""
+
+        def write(transaction: Transaction) -> None:
+            log_action(transaction, replace(act, what="canary undo"), f"canary {plan.before}")
+            canary.delete_trial(transaction)
+
+        if config.bus.canary is not None:
+            await self._bus.store.write(write)
+
+
+def change_steps(bus: Bus, change: Change) -> ChangeSteps:
+    """Each change ends the trial. A configuration from the files starts the one that it names."""
+    trial: CanaryTrial | None = None
+
+    async def prepare_trial() -> None:
+        nonlocal trial
+        if change.is_from_files:
+            trial = await prepare(bus, change.config, change.registry, change.services, change.planners)
+
+    return ChangeSteps(prepare=prepare_trial, after_swap=lambda: install(bus, trial))
 
 
 async def stay_undone(bus: Bus, config: Config) -> None:
     """Changed rows give the candidate of an undone trial another hash. This keeps a start from trying it again."""
-    trial = bus.canary.trial
+    trial = bus.parts[CanarySlot].trial
     if trial is None or trial.state != "undone" or (act := await _undone(bus, trial.config.hash)) is None:
         return
     with suppress(ConfigError):  # a start cannot try it either
@@ -102,10 +135,11 @@ async def stay_undone(bus: Bus, config: Config) -> None:
 
 def install(bus: Bus, trial: CanaryTrial | None) -> None:
     """Replaces the trial of the bus, and starts it."""
-    if bus.canary.trial is not None:
-        bus.canary.trial.end()
+    slot = bus.parts[CanarySlot]
+    if slot.trial is not None:
+        slot.trial.end()
     bus.services.healths.pop("canary", None)
-    bus.canary.trial = trial
+    slot.trial = trial
     if trial is None:
         return
     trial.on_end = partial(bus.outbound.wake, ())  # ends the groups of steps that only the canary has

@@ -1,7 +1,7 @@
 """Endpoints for the canary: its status, and the commands that start, undo and promote it."""
 
 from collections.abc import Sequence
-from typing import Literal, TypedDict
+from typing import Final, Literal, TypedDict
 
 from msgspec import to_builtins
 
@@ -14,6 +14,8 @@ from esb.admin.changes import applying as config_versions
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.monitoring.status import CanaryFigures
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import (
     Action,
@@ -21,10 +23,11 @@ from esb.admin.request_types import (
     SwitchRequest,
     Withholding,
 )
-from esb.admin.serializers import WithNext, format_time
+from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.bus import Bus
 from esb.features.canary import canary_control
 from esb.features.canary import queries as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.canary.queries import TargetMessages
 
@@ -77,7 +80,7 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
     configuration."""
     bus = control.require_bus()
-    trial = bus.canary.trial
+    trial = bus.parts[CanarySlot].trial
     if trial is None:
         return {"state": "none", "next": "esb plan"}
     sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
@@ -155,3 +158,65 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
 
 def _state_response(state: str, config_hash: str) -> CanaryState:
     return {"state": state, "table": config_hash, "disk": "", "next": "esb canary status"}
+
+
+async def read_figures(control: ControlBus) -> dict[str, object]:
+    """The state and the figures of the canary; `esb canary status` has the details."""
+    trial = None if control.bus is None else control.bus.parts[CanarySlot].trial
+    if trial is None:
+        return {}
+    counts = trial.evidence.counts
+    figures: CanaryFigures = {
+        "table": trial.config.hash, "state": trial.state, "same": counts["same"], "fails": counts["fails"],
+        "differ": counts["differ"], "missed": counts["missed"],
+    }  # fmt: skip
+    return {"canary": figures}
+
+
+def list_alarms(bus: Bus) -> list[ProblemJson]:
+    """The alarm of a trial that has exceeded a limit."""
+    trial = bus.parts[CanarySlot].trial
+    return [{"component": "canary", "state": "degraded", "reason": trial.alarm}] if trial and trial.alarm else []
+
+
+CANARY_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/canary",
+        payloads="partly",
+        payload_field="details",
+        about="The configuration that is being tested, and the results",
+        handler=canary_status,
+        merge=prefer_trials,
+        request=Withholding,
+    ),
+    Endpoint(
+        method="POST",
+        path="/canary/start",
+        role="admin",
+        about="Starts the test of the configuration that [bus] canary names",
+        handler=start_canary,
+        request=SwitchRequest,
+        ask="all_or_none",
+        after_dry_run=lambda tried: {"table": tried.get("table")},
+    ),
+    Endpoint(
+        method="POST",
+        path="/canary/undo",
+        role="admin",
+        about="Ends the test: the running configuration plans all messages again, on every node",
+        handler=undo_canary,
+        request=Action,
+        ask="one",
+    ),
+    Endpoint(
+        method="POST",
+        path="/canary/promote",
+        role="admin",
+        about="Applies the tested configuration; with proven only if esb may do that by itself and the "
+        "test is complete",
+        handler=promote_canary,
+        request=PromoteRequest,
+        ask="all_or_none",
+    ),
+)

@@ -57,7 +57,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     if not is_writable(path):
         raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
     await check_approved(bus, plan, action)
-    await build_config(bus, config, bus.registry, moved, with_canary=True)
+    await build_config(bus, config, bus.registry, moved, is_from_files=True)
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
     await save_draft(control, replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1))

@@ -118,6 +118,6 @@ def _postpone_reason(bus: Bus) -> str:
     """Why lookups are not refreshed now: the files differ from the running configuration, or a canary trial runs."""
     if rejection_reason(bus.config.file):
         return "not read while the configuration on disk is not the running one"
-    if bus.canary.is_running:
+    if len(bus.slots.planner_choice.config_hashes()) > 1:
         return "not read while another configuration is on trial"
     return ""

@@ -47,6 +47,7 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, Problem, StoreError
 from esb.features.canary.canary_control import stay_undone
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.tables import table_history
 from esb.features.tables.table_history import TableChange, unpack_contents
 
@@ -110,14 +111,14 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     if version == change.after:
         async with bus.change_lock:
             return await _commit(bus, running, running, change, contents)
-    folder, trial = running.data_folder / "tables" / f"{uuid4().hex}-edited", bus.canary.trial
+    folder, trial = running.data_folder / "tables" / f"{uuid4().hex}-edited", bus.parts[CanarySlot].trial
     try:
         with building_config():  # not for a review, whose garbage would stay for ever
             config, _ = await load_changed(bus, change.name, content, folder)
         commit = partial(_commit, bus, running, config, change, contents)
-        await switch_config(bus, config, bus.registry, with_canary=False, commit=commit)
-        if trial is not None and trial.state == "undone" and bus.canary.trial is None:
-            bus.canary.trial = trial
+        await switch_config(bus, config, bus.registry, is_from_files=False, commit=commit)
+        if trial is not None and trial.state == "undone" and bus.parts[CanarySlot].trial is None:
+            bus.parts[CanarySlot].trial = trial
     finally:
         await asyncio.to_thread(_prune_snapshots, folder, is_used=bus.config.snapshot_folder == folder)
 
@@ -131,7 +132,7 @@ def _prune_snapshots(newest: Path, *, is_used: bool) -> None:
 async def _commit(bus: Bus, running: Config, config: Config, change: TableChange, contents: bytes) -> None:
     if bus.config is not running:
         raise TableConflict("the configuration was changed at the same time; try again")
-    if config is not running and bus.canary.is_running:
+    if config is not running and bus.parts[CanarySlot].is_running:
         raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
     await bus.store.write(partial(table_history.save_change, change=change, content=contents, pending=True))

@@ -28,6 +28,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.endpoints import canary_status
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -79,7 +80,7 @@ async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_
     text = config_text("share = \"50%\", sticky_by = '{body.customer}', undo_if = []").replace(*once)
     async with trying(text, tmp_path, NEXT.replace(*once)) as bus:
         await orders(bus, 60)
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         ways: dict[bytes, set[bytes]] = {}
         for body in bus.targets["erp"].bodies:
@@ -99,8 +100,8 @@ async def test_the_parts_of_a_message_stay_with_the_configuration_that_planned_i
     text = config_text('share = "100%", undo_if = ["errors > 1%"]').replace(*cut)
     async with trying(text, tmp_path, NEXT.replace(*cut)) as bus:
         await bus.send("r", '[{"n": 1}, {"n": 2}]')
-        assert bus.bus.canary.trial is not None
-        await bus.bus.canary.trial.undo(OperatorAction(what="canary undo", why="in a test"))
+        assert bus.bus.parts[CanarySlot].trial is not None
+        await bus.bus.parts[CanarySlot].trial.undo(OperatorAction(what="canary undo", why="in a test"))
         await bus.settled()
         assert [TWO in body for body in bus.targets["erp"].bodies] == [True, True]
 
@@ -109,7 +110,7 @@ async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_a
     text = config_text('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert trial.state == "undone"
         assert trial.why == "output differs > 0.1%: 1 of 1 messages have a different result"
@@ -128,8 +129,8 @@ async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: P
     async with trying(text, tmp_path) as bus:
         await orders(bus, 1)
         await bus.apply_config(text + "# other words\n")
-        assert bus.bus.canary.trial is not None
-        assert bus.bus.canary.trial.state == "undone"
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert bus.bus.parts[CanarySlot].trial.state == "undone"
         trial = await canary.start(bus.bus, OperatorAction(what="canary start", actor="ops"))
         assert trial.state == "tried"
         (tmp_path / "next.toml").write_text(NEXT.replace("TWO", "ONE"))
@@ -143,8 +144,8 @@ async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
     async with trying(config_text('share = "0%", undo_if = []'), tmp_path) as bus:
         await orders(bus, 30)
         assert all(ONE in body for body in bus.targets["erp"].bodies)
-        assert bus.bus.canary.trial is not None
-        assert bus.bus.canary.trial.evidence.impact.counts == {"body": 30}
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 30}
 
 
 async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path) -> None:
@@ -152,7 +153,7 @@ async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path
     async with trying(text, tmp_path) as bus:
         bus.targets["erp"].answer("422", "422")
         await orders(bus, 10)
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert trial.state == "tried"
         await trial.update()
@@ -166,7 +167,7 @@ async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_eviden
         'share = "50%", sticky_by = "{body.n}", undo_if = ["errors > 1%"], for = "10s", promote = "auto"'
     )
     async with trying(text, tmp_path) as bus:
-        before, trial = bus.bus.config.hash, bus.bus.canary.trial
+        before, trial = bus.bus.config.hash, bus.bus.parts[CanarySlot].trial
         assert trial is not None
         with pytest.raises(NoCanary, match="no message was compared yet"):
             await promote(bus.bus, OperatorAction(what="promote"))
@@ -182,7 +183,7 @@ async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_eviden
             lambda: bus.bus.config.hash == trial.config.hash and bool(bus.bus.parts[ChangeState].files_notice.text)
         )
         task.cancel()
-        assert bus.bus.canary.trial is None
+        assert bus.bus.parts[CanarySlot].trial is None
         assert bus.bus.parts[ChangeState].files_notice.text.endswith("next.toml was promoted; mv next.toml routes.toml")
         await orders(bus, 1)
         assert TWO in bus.targets["erp"].bodies[-1]
@@ -203,8 +204,8 @@ async def test_a_message_that_is_only_compared_logs_nothing(tmp_path: Path) -> N
             config_text('share = "0%", undo_if = []').replace(*step), tmp_path, NEXT.replace(*step)
         ) as bus:
             await orders(bus, 2)
-            assert bus.bus.canary.trial is not None
-            assert bus.bus.canary.trial.evidence.impact.counts == {"body": 2}
+            assert bus.bus.parts[CanarySlot].trial is not None
+            assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 2}
     finally:
         log.removeHandler(handler)
         log.setLevel(logging.NOTSET)
@@ -221,7 +222,7 @@ async def test_a_canary_may_differ_only_in_planning_and_an_invalid_one_is_refuse
         (tmp_path / "next.toml").unlink()
         with pytest.raises(ConfigError, match="cannot be read"):
             await bus.apply_config(config_text('share = "5%"'))
-        assert bus.bus.canary.trial is None
+        assert bus.bus.parts[CanarySlot].trial is None
 
 
 async def test_a_start_with_a_configuration_that_cannot_be_tried_serves_and_says_so(tmp_path: Path) -> None:
@@ -251,13 +252,13 @@ async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_
     async with started(tmp_path, clock) as bus:
         await orders(bus, 3)
         await bus.advance(1800)
-        before = bus.bus.canary.trial
+        before = bus.bus.parts[CanarySlot].trial
         assert before is not None
         await before.update()
     clock.advance(7200)
     (tmp_path / "next.toml").write_text("half wr")
     async with started(tmp_path, clock) as bus:
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert (trial.config.hash, trial.began, trial.row) == (before.config.hash, before.began, 0)
         assert trial.until - clock.now() == 1800, "what it was down for is no trial"
@@ -266,9 +267,9 @@ async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_
         assert trial.why == "output differs > 3%: 4 of 4 messages have a different result"
         assert len(await bus.bus.store.query(message_queries.messages, config_hash=trial.config.hash)) == 4
     async with started(tmp_path, clock) as bus:
-        assert bus.bus.canary.trial is not None
-        assert (bus.bus.canary.trial.state, bus.bus.canary.trial.why) == ("undone", trial.why)
-        assert "was undone" in bus.bus.canary.trial.alarm
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert (bus.bus.parts[CanarySlot].trial.state, bus.bus.parts[CanarySlot].trial.why) == ("undone", trial.why)
+        assert "was undone" in bus.bus.parts[CanarySlot].trial.alarm
 
 
 async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_path: Path) -> None:
@@ -280,8 +281,8 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
         await bus.apply_config(config_text('share = "100%", undo_if = []').replace("next.toml", first[:12]))
         await orders(bus, 2)
         assert [TWO in body for body in bus.targets["erp"].bodies] == [True, True]
-        assert bus.bus.canary.trial is not None
-        assert bus.bus.canary.trial.config.hash == first
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert bus.bus.parts[CanarySlot].trial.config.hash == first
         await promote(bus.bus, OperatorAction(what="promote"))
         assert bus.bus.config.hash == first
         assert bus.bus.parts[ChangeState].files_notice.text.endswith(
@@ -298,7 +299,7 @@ async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(
     text = config_text('share = "100%", undo_if = []').replace(*signed) + login
     async with trying(text, tmp_path, NEXT.replace(*signed) + login) as bus:
         await orders(bus, 2)
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert trial.evidence.impact.counts == {"body": 2}
         with pytest.raises(NotApproved, match="0 of 1 signatures"):

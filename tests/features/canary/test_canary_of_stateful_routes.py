@@ -16,6 +16,7 @@ from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -72,7 +73,7 @@ async def test_steps_after_a_request_are_compared_by_the_stored_answer_r20(share
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.send("r", '{"sku": "A-1"}')
         await bus.settled()
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert trial.why == "output differs > 0.1%: 1 of 1 messages have a different result"
         assert trial.evidence.impact.groups[0].details == (('by: "TWO", was "ONE"',))
@@ -88,7 +89,7 @@ async def test_a_request_that_only_one_configuration_makes_is_evidence_for_neith
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.send("r", '{"sku": "A-1", "name": "bolt"}')
         await bus.settled()
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert (trial.state, trial.evidence.compared, trial.evidence.impact.unknown) == ("tried", 0, 1)
         assert "could not be compared" not in caplog.text
@@ -110,8 +111,8 @@ async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_comp
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.advance(60)
         assert [body["by"] for body in bodies(bus)] == ["TWO"]
-        assert bus.bus.canary.trial is not None
-        assert bus.bus.canary.trial.evidence.impact.counts == {"body": 1}
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 1}
 
 
 @pytest.mark.parametrize("answer", [Reply(status=404), "422"])
@@ -120,7 +121,7 @@ async def test_a_missing_answer_is_compared_too(answer: Reply | str) -> None:
         bus.targets["catalogue"].answer(answer)
         await bus.send("r", '{"sku": "A-1"}')
         await bus.settled()
-        trial = bus.bus.canary.trial
+        trial = bus.bus.parts[CanarySlot].trial
         assert trial is not None
         assert (trial.state, trial.evidence.impact.same) == ("tried", 1), "both end in the same way"
 
@@ -131,8 +132,8 @@ async def test_parts_that_ask_are_compared_each_by_its_answer() -> None:
         bus.targets["catalogue"].answer(output(name="Bolt"), output(name="Nut"))
         await bus.send("r", '[{"sku": "A-1"}, {"sku": "A-2"}]')
         await bus.settled()
-        assert bus.bus.canary.trial is not None
-        assert bus.bus.canary.trial.evidence.impact.counts == {"body": 2}
+        assert bus.bus.parts[CanarySlot].trial is not None
+        assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 2}
 
 
 @pytest.mark.slow
@@ -150,8 +151,8 @@ async def test_a_gathered_message_is_compared_as_it_went_out() -> None:
     of_three = """{ set = { "body.full" = 'true' }, if = 'size(body.lines) == 3' }"""
     async with trying(GATHER, 'share = "0%", undo_if = []', f"{GATHER}, {of_three}", "ONE") as bus:
         await lines(bus, 1, 1, 2, 3)
-        assert bus.bus.canary.trial is not None
-        (group,) = bus.bus.canary.trial.evidence.impact.groups
+        assert bus.bus.parts[CanarySlot].trial is not None
+        (group,) = bus.bus.parts[CanarySlot].trial.evidence.impact.groups
         assert (group.count, group.details) == (1, ("full: true",))
 
 
@@ -161,8 +162,8 @@ async def test_a_step_that_only_the_tried_configuration_has_keeps_its_state_unti
         assert [len(body["lines"]) for body in bodies(bus)] == [3, 3]
         await lines(bus, 1, 1, 2)
         assert len(bodies(bus)) == 2
-        assert bus.bus.canary.trial is not None
-        await bus.bus.canary.trial.undo(OperatorAction(what="canary undo", why="in a test"))
+        assert bus.bus.parts[CanarySlot].trial is not None
+        await bus.bus.parts[CanarySlot].trial.undo(OperatorAction(what="canary undo", why="in a test"))
         await bus.advance(10)
         assert [len(body["lines"]) for body in bodies(bus)] == [3, 3, 2], "the running configuration has no such step"
         assert (await bus.bus.store.query(check_accounting_now)).balanced

@@ -15,6 +15,7 @@ from esb.config.locations import rejection_reason
 from esb.engine.store import old_configs
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary import canary_control
+from esb.features.canary.canary_slot import CanarySlot
 from esb.plugin.on_demand import table_writer
 
 
@@ -39,12 +40,12 @@ async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
         await canary_control.start_configured(tables.bus)
         draft = await tables.draft(code="B", plant="Ulm")
         await tables.act("/apply", draft, status=409)
-        await tables.bus.canary.trial.undo(action("canary undo"))
+        await tables.bus.parts[CanarySlot].trial.undo(action("canary undo"))
         await tables.act("/apply", draft)
         await tables.change(code="B", plant="Hof")
     async with open_table_bus(tmp_path) as tables:
         await canary_control.start_configured(tables.bus)
-        assert tables.bus.canary.trial.state == "undone"
+        assert tables.bus.parts[CanarySlot].trial.state == "undone"
 
 
 @pytest.mark.parametrize("at_once", [True, False])

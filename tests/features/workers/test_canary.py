@@ -18,6 +18,7 @@ from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
@@ -54,13 +55,12 @@ async def worker(folder: Path, number: int, double: Double) -> AsyncIterator[Bus
         return with_doubles(worker_config(found, number, 2), {"erp": double})
 
     async with open_bus(with_doubles(config, {"erp": double}), registry, workers=crew, adapt_config=placed) as bus:
-        await canary.start_configured(bus)
         yield bus
 
 
 def trial(bus: Bus) -> CanaryTrial:
-    assert bus.canary.trial is not None
-    return bus.canary.trial
+    assert bus.parts[CanarySlot].trial is not None
+    return bus.parts[CanarySlot].trial
 
 
 async def send(bus: Bus, *numbers: int) -> None:

@@ -20,6 +20,7 @@ from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes
 from esb.features.canary import canary_control
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.replay.handlers import preview_replay
 from esb.keys import parse_keys
 from esb.testing.harness import Harness, open_harness, write_config
@@ -274,7 +275,7 @@ async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path
         assert all(b"enc." in body for body in first.values())
         assert len(set(first.values())) == len(first) > 0
 
-        trial = harness.bus.canary.trial
+        trial = harness.bus.parts[CanarySlot].trial
         assert (trial.state, trial.evidence.impact.groups, trial.evidence.impact.unknown) == ("tried", [], 0)
         assert trial.evidence.compared > 0
 

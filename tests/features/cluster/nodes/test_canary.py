@@ -19,7 +19,7 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.engine.bus import open_bus
-from esb.features.canary import canary_control as canary
+from esb.features.canary.canary_slot import CanarySlot
 from esb.features.canary.canary_trial import CanaryTrial
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
@@ -55,7 +55,6 @@ async def trying(folder: Path, url: str, group: str, erp: Double) -> AsyncIterat
         made = open_bus(placed(load(file, registry)), registry, adapt_config=placed)
         bus = await made.__aenter__()
     try:
-        await canary.start_configured(bus)
         async with serve_api(bus, Metrics()):
             yield Node(bus, {"erp": erp})
     finally:
@@ -74,9 +73,9 @@ async def pair(folder: Path, url: str, erp: Double) -> AsyncIterator[tuple[Node,
                 if node.bus.cluster.membership
             )
         )
-        assert one.bus.canary.trial is not None
-        assert two.bus.canary.trial is not None
-        yield one, two, one.bus.canary.trial, two.bus.canary.trial
+        assert one.bus.parts[CanarySlot].trial is not None
+        assert two.bus.parts[CanarySlot].trial is not None
+        yield one, two, one.bus.parts[CanarySlot].trial, two.bus.parts[CanarySlot].trial
 
 
 async def test_a_configuration_that_one_node_promotes_runs_at_all_nodes_r27(broker: Rabbit, tmp_path: Path) -> None:
