@@ -9,11 +9,11 @@ import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
-from esb.admin.changes.applying import promote
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
-from esb.features.canary import canary_control
+from esb.features.canary.control import start_configured
+from esb.features.canary.promotion import promote
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1
@@ -62,7 +62,7 @@ async def test_a_reload_changes_the_results_in_both_directions() -> None:
 async def test_a_canary_tries_format_2_and_is_promoted(tmp_path: Path) -> None:
     text = CONFIG.replace("[bus]", '[bus]\ncanary = { config = "next.toml", share = "100%", undo_if = [] }')
     async with open_harness(text, files={"next.toml": MOVED}, folder=tmp_path) as bus:
-        await canary_control.start_configured(bus.bus)
+        await start_configured(bus.bus)
         await bus.send("orders", ODD)
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"total":10,"qty":4,"each":2.5}']

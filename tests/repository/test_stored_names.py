@@ -9,7 +9,7 @@ from msgspec.structs import fields
 from esb.admin.dry_run.explain import Explanation
 from esb.admin.dry_run.impact import Impact
 from esb.config.tools.diff import Change
-from esb.features.canary.canary_evidence import TrialRecord
+from esb.features.canary.evidence import TrialRecord
 from esb.features.cluster.nodes.member_list import Member
 
 

@@ -59,7 +59,7 @@ FIXED_NAMES = {
     # The older key of [bus] canary
     "esb/config/model.py": {"table"},
     "esb/config/sections/settings.py": {"table"},
-    "esb/features/canary/canary_candidate.py": {"table"},
+    "esb/features/canary/control.py": {"table"},
     # Keys in the JSON of the admin API
     "esb/features/alerts/endpoints.py": {"said"},
     "esb/features/canary/endpoints.py": {"table", "tables"},

@@ -10,7 +10,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from esb.admin.changes.approvals import ChangeState, NotApproved, check_approved, set_approval_warning
+from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
 from esb.admin.changes.risky_reload import list_risks
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
@@ -38,9 +38,7 @@ from esb.engine.reload import build_config, merge_moved_targets, switch_config
 from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change, Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
-from esb.errors import ConfigError, EsbError, Problem, describe
-from esb.features.canary.canary_slot import CanarySlot
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.errors import ConfigError, EsbError, Problem
 from esb.features.workers.other_stores import import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 
@@ -49,14 +47,6 @@ log = logging.getLogger("esb.config")
 ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back; change the file, then esb plan"
 ADMIN_STAYS = "the admin API keeps its address and key until the next start"
 
-FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted; mv {0} {1}"
-VERSION_PROMOTED = (
-    "the configuration on disk is not the running one: version {0} was promoted; change the file, then esb plan"
-)
-CANNOT_PROMOTE = "it cannot be promoted"
-PROMOTION_CHECK_S = 5.0
-"""Between two checks whether a canary can be promoted."""
-
 RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk")
 
 
@@ -64,13 +54,6 @@ class PlanOutdated(EsbError):
     """The running configuration or the files have changed since the plan was made."""
 
     code = "S570"
-    admin_status = 409
-
-
-class NoCanary(EsbError):
-    """No trial runs that could be promoted or undone."""
-
-    code = "S580"
     admin_status = 409
 
 
@@ -300,68 +283,6 @@ async def apply_config(
     set_files_notice(bus, notice)
     if act.what != LOOKUP_CHANGE:
         set_approval_warning(bus, plan, act)
-
-
-def running_trial(bus: Bus) -> CanaryTrial:
-    """The trial that runs. Raises NoCanary."""
-    trial = bus.parts[CanarySlot].trial
-    if trial is None or trial.state != "tried":
-        was = "" if trial is None else f": the last one was undone ({trial.why})"
-        raise NoCanary(f"no configuration is on trial{was}")
-    return trial
-
-
-def _require_trial(bus: Bus, trial: CanaryTrial) -> None:
-    if running_trial(bus) is not trial:
-        raise NoCanary("another configuration is on trial now: esb canary status")
-
-
-async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
-    """Runs the tried configuration as it was tried, whatever its file says now. Raises NoCanary when no message was
-    compared yet, and NotApproved when signatures are missing."""
-    trial = running_trial(bus)
-    if trial.promoted_by is None and not trial.evidence.total.compared:
-        raise NoCanary(
-            "no message was compared yet, so there are no trial results; esb apply applies a "
-            "configuration without a trial"
-        )
-    plan = trial.plan
-    await check_approved(bus, trial.requested_plan, act)
-    remarked = VERSION_PROMOTED if trial.spec.is_config_hash else FILE_PROMOTED
-    notice = remarked.format(trial.spec.candidate, bus.config.file.name)
-    await apply_config(
-        bus, trial.config, bus.registry, plan, act, notice=notice, check=partial(_require_trial, bus, trial), dry=dry
-    )
-    if not dry:
-        trial.group.promote(act)
-    return plan
-
-
-async def promote_proven(bus: Bus, *, dry: bool = False) -> Plan:
-    """Promotes the canary when another member has done so, or when the configuration lets the bus decide and the trial
-    was long enough with enough messages. Raises NoCanary otherwise."""
-    trial = running_trial(bus)
-    if trial.promoted_by is None and (trial.spec.promote != "auto" or not trial.is_proven):
-        raise NoCanary("the configuration on trial must not be promoted by itself now")
-    why = f"on trial for {trial.spec.duration}, and no limit was exceeded"
-    return await promote(bus, trial.promoted_by or OperatorAction(what="promote", actor="bus", why=why), dry=dry)
-
-
-async def promote_automatically(bus: Bus) -> None:
-    """Promotes a canary as soon as it may be. Runs until cancelled."""
-    while True:
-        await bus.clock.sleep(PROMOTION_CHECK_S)
-        trial = bus.parts[CanarySlot].trial
-        try:
-            await promote_proven(bus)
-        except (NoCanary, NotApproved):
-            continue
-        except (EsbError, OSError) as error:
-            if trial is None or bus.parts[CanarySlot].trial is not trial:
-                continue  # another configuration was applied meanwhile
-            await trial.undo(
-                OperatorAction(what="canary undo", actor="bus", why=f"{CANNOT_PROMOTE}: {describe(error)}")
-            )
 
 
 async def save_change(bus: Bus, plan: Plan, act: OperatorAction, moved: Mapping[str, str]) -> None:

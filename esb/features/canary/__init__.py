@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.canary.canary_slot import CanarySlot
+    from esb.features.canary.slot import CanarySlot
 
     setup.slots.planner_choice = setup.parts.add(CanarySlot(setup.running, setup.planners))
 
@@ -27,10 +27,10 @@ def esb_slots(setup: Setup) -> None:
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
-    from esb.admin.changes.applying import promote_automatically
     from esb.admin.changes.approvals import ChangeState
-    from esb.features.canary.canary_control import CanaryTrials, start_configured
-    from esb.features.canary.canary_slot import CanarySlot
+    from esb.features.canary.control import CanaryTrials, start_configured
+    from esb.features.canary.promotion import promote_automatically
+    from esb.features.canary.slot import CanarySlot
 
     bus.parts[ChangeState].trials = CanaryTrials(bus)
     bus.maintenance.add("canary results", bus.parts[CanarySlot].update)
@@ -43,7 +43,7 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 
 @hook
 def esb_change(bus: Bus, change: Change) -> ChangeSteps:
-    from esb.features.canary.canary_control import change_steps
+    from esb.features.canary.control import change_steps
 
     return change_steps(bus, change)
 

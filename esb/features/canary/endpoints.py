@@ -10,7 +10,6 @@ from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.api.merge_rules import (
     Identity,
 )
-from esb.admin.changes import applying as config_versions
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
@@ -25,11 +24,12 @@ from esb.admin.request_types import (
 )
 from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.bus import Bus
-from esb.features.canary import canary_control
-from esb.features.canary import queries as canary
-from esb.features.canary.canary_slot import CanarySlot
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary import queries
+from esb.features.canary.control import start
+from esb.features.canary.promotion import promote, promote_proven, running_trial
 from esb.features.canary.queries import TargetMessages
+from esb.features.canary.slot import CanarySlot
+from esb.features.canary.trial import CanaryTrial
 
 
 class PromoteRequest(ChangeRequest, total=False):
@@ -83,7 +83,7 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     trial = bus.parts[CanarySlot].trial
     if trial is None:
         return {"state": "none", "next": "esb plan"}
-    sent = await control.query(canary.count_sent, trial.row, trial.config.hash)
+    sent = await control.query(queries.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
     compared = impact.same + sum(impact.counts.values())
     shown: ImpactJson = to_builtins(impact)
@@ -131,13 +131,13 @@ def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> s
 async def start_canary(control: ControlBus, request: SwitchRequest) -> CanaryState:
     """Starts the trial with the current content of the file."""
     action, file = parse_action(request, "canary start"), request.get("table", "")
-    trial = await canary_control.start(control.require_bus(), action, file, dry=bool(request.get("dry")))
+    trial = await start(control.require_bus(), action, file, dry=bool(request.get("dry")))
     return _state_response(trial.state, trial.config.hash)
 
 
 async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
     """Ends the trial, at every node of the group."""
-    trial = config_versions.running_trial(control.require_bus())
+    trial = running_trial(control.require_bus())
     await trial.undo(parse_action(request, "canary undo"))
     return _state_response(trial.state, trial.config.hash)
 
@@ -146,9 +146,9 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
     """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
     bus, dry = control.require_bus(), bool(request.get("dry"))
     if request.get("proven"):
-        plan = await config_versions.promote_proven(bus, dry=dry)
+        plan = await promote_proven(bus, dry=dry)
     else:
-        plan = await config_versions.promote(bus, parse_action(request, "promote"), dry=dry)
+        plan = await promote(bus, parse_action(request, "promote"), dry=dry)
     return {
         **_state_response("promoted", plan.after),
         "disk": bus.parts[ChangeState].files_notice.text,

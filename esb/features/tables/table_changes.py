@@ -46,8 +46,8 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, Problem, StoreError
-from esb.features.canary.canary_control import stay_undone
-from esb.features.canary.canary_slot import CanarySlot
+from esb.features.canary.control import stay_undone
+from esb.features.canary.slot import CanarySlot
 from esb.features.tables import table_history
 from esb.features.tables.table_history import TableChange, unpack_contents
 

@@ -15,7 +15,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
-from esb.admin.changes.applying import PROMOTION_CHECK_S
 from esb.admin.changes.file_watcher import watch_files
 from esb.clock import SystemClock
 from esb.config.locations import save_last_good
@@ -24,6 +23,7 @@ from esb.config.tools.describe import describe_inputs
 from esb.engine.store.sqlite.locations import save_worker_count, worker_folder
 from esb.engine.tasks import watched_tasks
 from esb.errors import StoreError
+from esb.features.canary.promotion import PROMOTION_CHECK_S
 from esb.features.page.commands import announce_page
 from esb.features.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
 from esb.features.workers.worker_group import WorkerGroup

@@ -33,7 +33,6 @@ from esb.admin.api.merge_responses import (
     merge_responses,
 )
 from esb.admin.api.problem_responses import problem
-from esb.admin.changes.applying import CANNOT_PROMOTE, NoCanary
 from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
 from esb.admin.endpoints import Endpoint, find_endpoint
@@ -48,6 +47,7 @@ from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
+from esb.features.canary.promotion import CANNOT_PROMOTE, NoCanary
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.admin")

@@ -13,7 +13,6 @@ from support.waiting import until
 
 from esb.admin.changes import applying as history
 from esb.admin.changes import config_versions as tables
-from esb.admin.changes.applying import NoCanary, promote, promote_automatically
 from esb.admin.changes.approvals import ChangeState, NotApproved
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
@@ -27,9 +26,10 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
-from esb.features.canary import canary_control as canary
-from esb.features.canary.canary_slot import CanarySlot
+from esb.features.canary.control import start, start_configured
 from esb.features.canary.endpoints import canary_status
+from esb.features.canary.promotion import NoCanary, promote, promote_automatically
+from esb.features.canary.slot import CanarySlot
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -65,7 +65,7 @@ async def trying(text: str, folder: Path, tried: str | None = NEXT) -> AsyncIter
     """A bus that has begun what its table asks for, as `esb run` does."""
     files = {} if tried is None else {"next.toml": tried}
     async with open_harness(text, files=files, folder=folder) as bus:
-        await canary.start_configured(bus.bus)
+        await start_configured(bus.bus)
         yield bus
 
 
@@ -131,10 +131,10 @@ async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: P
         await bus.apply_config(text + "# other words\n")
         assert bus.bus.parts[CanarySlot].trial is not None
         assert bus.bus.parts[CanarySlot].trial.state == "undone"
-        trial = await canary.start(bus.bus, OperatorAction(what="canary start", actor="ops"))
+        trial = await start(bus.bus, OperatorAction(what="canary start", actor="ops"))
         assert trial.state == "tried"
         (tmp_path / "next.toml").write_text(NEXT.replace("TWO", "ONE"))
-        trial = await canary.start(bus.bus, OperatorAction(what="canary start", actor="ops"))
+        trial = await start(bus.bus, OperatorAction(what="canary start", actor="ops"))
         await orders(bus, 5)
         assert trial.state == "tried"
         assert trial.evidence.impact.same == 0, "a table that plans alike has nothing to be compared"
@@ -239,7 +239,7 @@ async def started(folder: Path, clock: VirtualClock) -> AsyncIterator[Harness]:
     config_text = load(folder / "routes.toml", registry)
     async with open_config_harness(config_text, registry, folder / "kept", clock=clock) as bus:
         await history.begin(bus.bus)
-        await canary.start_configured(bus.bus)
+        await start_configured(bus.bus)
         yield bus
 
 
@@ -312,11 +312,11 @@ async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(
         await orders(bus, 1)
         assert [TWO in body for body in bus.targets["erp"].bodies] == [False, False, True]
         (tmp_path / "next.toml").write_text(NEXT.replace(*signed).replace("TWO", "SIX") + login)
-        await canary.start(bus.bus, OperatorAction(what="canary start", actor="ops"))
+        await start(bus.bus, OperatorAction(what="canary start", actor="ops"))
         await orders(bus, 1)
         assert ONE in bus.targets["erp"].bodies[-1], "each table has its own signatures"
         (tmp_path / "next.toml").write_text(NEXT.replace(*signed) + login)
-        await canary.start(bus.bus, OperatorAction(what="canary start", actor="ops"))
+        await start(bus.bus, OperatorAction(what="canary start", actor="ops"))
         await orders(bus, 1)
         await promote(bus.bus, OperatorAction(what="promote"))
         assert bus.bus.config.hash == trial.config.hash

@@ -11,8 +11,8 @@ from support.waiting import block_until
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
-from esb.features.canary import queries as canary
-from esb.features.canary.canary_evidence import TrialRecord, unpack
+from esb.features.canary import queries
+from esb.features.canary.evidence import TrialRecord, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -92,7 +92,7 @@ def _records(folder: Path) -> list[TrialRecord]:
     found = []
     for store in find_stores(folder / "var").values():
         with open_reader(store) as reader:
-            found.append(reader.query(canary.read_trial))
+            found.append(reader.query(queries.read_trial))
     return [unpack(data) for data in found if data is not None]
 
 

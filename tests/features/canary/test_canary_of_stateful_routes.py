@@ -15,8 +15,8 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.features.canary import canary_control as canary
-from esb.features.canary.canary_slot import CanarySlot
+from esb.features.canary.control import start_configured
+from esb.features.canary.slot import CanarySlot
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -48,7 +48,7 @@ async def trying(steps: str, more: str, tried: str = "", word: str = "TWO") -> A
     text = CONFIG.replace("CANARY", f'canary = {{ table = "next.toml", {more} }}').replace("STEPS", steps)
     following = CONFIG.replace("CANARY", "").replace("STEPS", tried or steps).replace("ONE", word)
     async with open_harness(text, files={"next.toml": following}) as bus:
-        await canary.start_configured(bus.bus)
+        await start_configured(bus.bus)
         yield bus
 
 
@@ -101,13 +101,13 @@ async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_comp
     following = CONFIG.replace("CANARY", "").replace("ONE", "TWO").replace("STEPS", ENRICH)
     config = load(write_config(tmp_path, text.replace("STEPS", ENRICH), {"next.toml": following}), registry)
     async with open_config_harness(config, registry, tmp_path / "kept", clock=clock) as bus:
-        await canary.start_configured(bus.bus)
+        await start_configured(bus.bus)
         bus.targets["catalogue"].answer("down for 1h")
         await bus.send("r", '{"sku": "A-1"}')
         await bus.settled()
         assert bodies(bus) == []
     async with open_config_harness(config, registry, tmp_path / "kept", clock=clock) as bus:
-        await canary.start_configured(bus.bus)
+        await start_configured(bus.bus)
         bus.targets["catalogue"].answer(output(name="Bolt"))
         await bus.advance(60)
         assert [body["by"] for body in bodies(bus)] == ["TWO"]

@@ -23,7 +23,7 @@ from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
 from esb.engine.store.outbox.engine_queries import message_state
-from esb.features.canary import canary_control
+from esb.features.canary.control import start_configured
 from esb.features.counters import numbers
 from esb.features.counters.endpoints import set_counter
 from esb.plugin.registry import load_plugins
@@ -341,7 +341,7 @@ async def test_a_canary_uses_one_number_for_each_interchange(share: str, tmp_pat
     text = shipping(ORDERED, more=f'[bus]\ncanary = {{ table = "next.toml", share = "{share}" }}')
     tried = shipping(ORDERED).replace('"00"', '"05"')
     async with open_harness(text, files={"next.toml": tried}, folder=tmp_path) as bus:
-        await canary_control.start_configured(bus.bus)
+        await start_configured(bus.bus)
         await ship(bus, shipment(), shipment())
         bodies = bus.targets["shop"].bodies
         assert (isa13(bodies), (await counters(bus))[PAIR]) == ([1, 2], 2)

@@ -14,8 +14,8 @@ from esb.admin.changes.approvals import ChangeState
 from esb.config.locations import rejection_reason
 from esb.engine.store import old_configs
 from esb.engine.store.journal_chain import OperatorAction
-from esb.features.canary import canary_control
-from esb.features.canary.canary_slot import CanarySlot
+from esb.features.canary.control import start_configured
+from esb.features.canary.slot import CanarySlot
 from esb.plugin.on_demand import table_writer
 
 
@@ -37,14 +37,14 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
 async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
     text = CONFIG.replace("[defaults]", 'canary = { config = "next.toml", share = "50%" }\n[defaults]')
     async with open_table_bus(tmp_path, text, {"next.toml": CONFIG.replace('"body.no"', '"1"').encode()}) as tables:
-        await canary_control.start_configured(tables.bus)
+        await start_configured(tables.bus)
         draft = await tables.draft(code="B", plant="Ulm")
         await tables.act("/apply", draft, status=409)
         await tables.bus.parts[CanarySlot].trial.undo(action("canary undo"))
         await tables.act("/apply", draft)
         await tables.change(code="B", plant="Hof")
     async with open_table_bus(tmp_path) as tables:
-        await canary_control.start_configured(tables.bus)
+        await start_configured(tables.bus)
         assert tables.bus.parts[CanarySlot].trial.state == "undone"
 
 

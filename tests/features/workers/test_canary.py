@@ -10,16 +10,16 @@ import pytest
 from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
-from esb.admin.changes.applying import promote, promote_proven
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.store import message_queries
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.locations import worker_folder
-from esb.features.canary import canary_control as canary
-from esb.features.canary.canary_slot import CanarySlot
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary.control import start
+from esb.features.canary.promotion import promote, promote_proven
+from esb.features.canary.slot import CanarySlot
+from esb.features.canary.trial import CanaryTrial
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
 from esb.features.workers.workers_api import WorkersClient
@@ -106,7 +106,7 @@ async def test_a_worker_that_was_away_learns_of_the_start_and_the_end_of_a_canar
         async with worker(tmp_path, 2, Double("erp")):
             pass
         (tmp_path / "next.toml").write_text(HEAD % ("", "SIX"))
-        await canary.start(one, OperatorAction(what="canary start", actor="ann"))
+        await start(one, OperatorAction(what="canary start", actor="ann"))
         await until(lambda: one.store.query(lambda db: db.execute("SELECT 1 FROM action").fetchone()))
         (tmp_path / "next.toml").write_text("half wr")
         async with worker(tmp_path, 2, Double("erp")) as two:

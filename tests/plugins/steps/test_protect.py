@@ -19,8 +19,8 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes
-from esb.features.canary import canary_control
-from esb.features.canary.canary_slot import CanarySlot
+from esb.features.canary.control import start_configured
+from esb.features.canary.slot import CanarySlot
 from esb.features.replay.handlers import preview_replay
 from esb.keys import parse_keys
 from esb.testing.harness import Harness, open_harness, write_config
@@ -265,7 +265,7 @@ async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path
     trial = '[bus]\ncanary = { config = "next.toml", share = "100%", undo_if = ["output differs > 0.1%"] }\n[defaults]'
     files = {"key": OLD, "next.toml": tried}
     async with open_harness(text.replace("[defaults]", trial), files=files, folder=tmp_path) as harness:
-        await canary_control.start_configured(harness.bus)
+        await start_configured(harness.bus)
         out, running, registry = harness.targets["out"], harness.bus.config, harness.bus.registry
         out.answer("422", "422")
         harness.targets["crm"].answer(Reply(body=b"{}", media_type="application/json"))

@@ -14,13 +14,13 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
-from esb.admin.changes.applying import promote_proven
 from esb.admin.monitoring.metrics import Metrics
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.engine.bus import open_bus
-from esb.features.canary.canary_slot import CanarySlot
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary.promotion import promote_proven
+from esb.features.canary.slot import CanarySlot
+from esb.features.canary.trial import CanaryTrial
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 

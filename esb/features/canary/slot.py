@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.routing.planner import Planner
 from esb.engine.running_config import RunningConfig
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary.trial import CanaryTrial
 from esb.message.message import Message
 
 

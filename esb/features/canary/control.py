@@ -14,34 +14,99 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import Trials, is_signed
 from esb.admin.dry_run.replan import Replanner
-from esb.admin.store import message_queries
-from esb.config.locations import read_companion_files
-from esb.config.model import Canary, Config
+from esb.admin.store import config_history, message_queries
+from esb.config.loader import load
+from esb.config.locations import read_companion_files, restore_config
+from esb.config.model import Canary, Config, Place
 from esb.config.rules import find_rules
 from esb.config.tools.affected_routes import affected_routes
+from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target
 from esb.engine.bus import Bus
 from esb.engine.reload import Change, ChangeSteps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, Problem, StoreError
 from esb.expressions.key_template import KeyTemplate
-from esb.features.canary import queries as canary
-from esb.features.canary.canary_candidate import load_candidate
-from esb.features.canary.canary_evidence import TrialConfigs, TrialRecord, unpack
-from esb.features.canary.canary_slot import CanarySlot
-from esb.features.canary.canary_sync import UNDONE, CanarySync
-from esb.features.canary.canary_trial import CanaryTrial
+from esb.features.canary import queries
+from esb.features.canary.evidence import TrialConfigs, TrialRecord, unpack
+from esb.features.canary.slot import CanarySlot
+from esb.features.canary.sync import UNDONE, CanarySync
+from esb.features.canary.trial import CanaryTrial
 from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.canary")
 
 STARTED_BY_CONFIG = OperatorAction(what="canary start", actor="bus", why="named in the configuration")
+
+
+async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Registry, config_hash: str = "") -> Config:
+    """Loads the configuration as if it stood in the file of the running one, so that its hash stays the same when it is
+    promoted. `config_hash` is the full hash of a configuration that was tried before; then its file is not read. Raises
+    ConfigError when it is wrong or missing, or changes more than planning."""
+    if config_hash or spec.is_config_hash:
+        own = tried = await _load_version(bus, config, config_hash or spec.candidate, registry)
+    else:
+        own, tried = await asyncio.to_thread(_load_file, config, spec, registry)
+    tried = bus.adapt_config(tried)
+    problems = [own.locate(place, problem) for place, problem in _find_forbidden_changes(config, tried)]
+    if problems:
+        raise ConfigError(problems)
+    return tried
+
+
+def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config, Config]:
+    """The configuration of the file, loaded once under its own path and once under the path of the running
+    configuration."""
+    file = config.folder / spec.candidate
+    own = load(file, registry)
+    texts = {config.file.name if name == file.name else name: text for name, text in own.file_texts.items()}
+    return own, load(config.file, registry, text_overrides=texts)
+
+
+async def _load_version(bus: Bus, config: Config, name: str, registry: Registry) -> Config:
+    """The newest version in the history whose hash begins with `name`."""
+    wanted = config_history.find_config(await bus.store.query(read_history, 10_000), name) or name
+    found = await bus.store.read(engine_queries.definition, wanted)
+    if found is None:
+        problem = Problem("E330", f"no configuration {name[:12]} has run here", "esb history lists the earlier ones")
+        key = "table" if config.bus.canary and config.bus.canary.table else "config"
+        raise ConfigError(config.locate(("bus", "canary", key), problem))
+    older = await asyncio.to_thread(restore_config, found, bus.config.data_folder / "tables" / f"{wanted}-tried")
+    return await asyncio.to_thread(
+        load, config.file, registry, text_overrides=older.texts, snapshot_folder=older.folder
+    )
+
+
+def _find_forbidden_changes(before: Config, after: Config) -> list[tuple[Place, Problem]]:
+    """The changes that a trial cannot test, with their places."""
+    hint = "apply it with esb plan and esb apply"
+    after = replace(after, format=before.format)  # sources and targets keep the running format until the promotion
+    found: list[tuple[Place, Problem]] = [
+        (("bus",), Problem("E292", problem.message, hint)) for problem in find_restart_problems(before, after, {})
+    ]
+    for name in sorted({*before.targets, *after.targets}):
+        if not same_target(before, after, name):
+            message = f"target {name} is different: a trial can only change how messages are planned"
+            found.append((("target", name), Problem("E292", message, hint)))
+    for name in sorted({*before.routes, *after.routes}):
+        if not _same_sources(before, after, name):
+            message = f"route {name} has other sources: a trial can only change how messages are planned"
+            found.append((("route", name), Problem("E292", message, hint)))
+    return found
+
+
+def _same_sources(before: Config, after: Config, name: str) -> bool:
+    if name not in before.routes or name not in after.routes:
+        return False
+    old, new = before.routes[name].sources, after.routes[name].sources
+    return len(old) == len(new) and all(map(lambda a, b: same_source(before, a, after, b), old, new))
 
 
 class TrialChanged(EsbError):
@@ -104,7 +169,7 @@ class CanaryTrials(Trials):
 
         def write(transaction: Transaction) -> None:
             log_action(transaction, replace(act, what="canary undo"), f"canary {plan.before}")
-            canary.delete_trial(transaction)
+            queries.delete_trial(transaction)
 
         if config.bus.canary is not None:
             await self._bus.store.write(write)
@@ -175,7 +240,7 @@ async def prepare(
     trial = CanaryTrial(spec, configs, _sticky(spec, services), bus.store, bus.clock, bus.watchdog)
     trial.is_signed = await is_signed(bus, trial.requested_plan, config.bus.approve)
     if record is None:
-        trial.row, trial.started_by = await bus.store.query(canary.last_row), act
+        trial.row, trial.started_by = await bus.store.query(queries.last_row), act
     else:
         trial.restore(record)
     undone = await _undone(bus, tried.hash) if act is STARTED_BY_CONFIG and trial.state == "tried" else None
@@ -208,7 +273,7 @@ async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
 async def _read_record(bus: Bus) -> TrialRecord | None:
     """The state of the trial at the last stop. A new worker, or one that was away, joins the trial of the other
     workers; so does a bus with a changed number of workers."""
-    data = await bus.store.query(canary.read_trial)
+    data = await bus.store.query(queries.read_trial)
     own = None if data is None else _decode_record(data, bus.config.hash)
     folder = bus.cluster.workers.folder
     found = await asyncio.to_thread(_find_newest_elsewhere, folder, bus.config)
@@ -218,7 +283,7 @@ async def _read_record(bus: Bus) -> TrialRecord | None:
     await bus.store.save_definition(record.tried, "table", body)
     return TrialRecord(
         running=record.running, tried=record.tried, since=record.since, left=record.left, state=record.state,
-        why=record.why, alarm=record.alarm, row=await bus.store.query(canary.last_row),
+        why=record.why, alarm=record.alarm, row=await bus.store.query(queries.last_row),
     )  # fmt: skip
 
 
@@ -230,7 +295,7 @@ def _find_newest_elsewhere(folder: Path, config: Config) -> tuple[TrialRecord, b
             continue
         try:
             with open_reader(store) as reader:
-                data = reader.query(canary.read_trial)
+                data = reader.query(queries.read_trial)
                 record = None if data is None else _decode_record(data, config.hash)
                 body = None if record is None else reader.query(definition, record.tried)
         except StoreError as error:

@@ -29,8 +29,8 @@ from esb.engine.store.records import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.expressions.key_template import KeyTemplate
-from esb.features.canary import queries as canary
-from esb.features.canary.canary_evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack
+from esb.features.canary import queries
+from esb.features.canary.evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack
 from esb.message.message import Message
 from esb.plugin.watchdog import Watchdog
 
@@ -232,7 +232,7 @@ class CanaryTrial:
     async def update(self) -> None:
         """Reads the outcomes of the messages that were sent, shares them with the group, and checks the limits."""
         if self.state == "tried":
-            self.evidence.delivery_counts = await self._store.query(canary.read_outcomes, self.row, self.routes)
+            self.evidence.delivery_counts = await self._store.query(queries.read_outcomes, self.row, self.routes)
             await self.group.share(self.evidence.summary)
             await self._check_limits()
             await self._save()
@@ -283,7 +283,7 @@ class CanaryTrial:
 
         def write(transaction: Transaction) -> None:
             log_action(transaction, act, f"canary {self.config.hash}")
-            canary.save_trial(transaction, data)
+            queries.save_trial(transaction, data)
 
         data = pack(self.record)
         try:
@@ -297,7 +297,7 @@ class CanaryTrial:
         if self.state != "tried":
             return
         try:
-            await self._store.write(partial(canary.save_trial, data=pack(self.record)))
+            await self._store.write(partial(queries.save_trial, data=pack(self.record)))
         except EsbError as error:
             log.warning("trial results could not be saved yet: %s", describe(error))
 

@@ -16,7 +16,7 @@ from esb.engine.standalone import AnyMembership
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.tasks import Tasks
 from esb.errors import DecodeError
-from esb.features.canary.canary_trial import CanaryTrial, TrialGroup
+from esb.features.canary.trial import CanaryTrial, TrialGroup
 
 log = logging.getLogger("esb.canary")
 
