@@ -10,14 +10,14 @@ import shlex
 from typing import Final
 
 EXTRAS: Final = {
-    "avro": ("cramjam>=2.11", "fastavro>=1.12"),
-    "aws": ("aiobotocore>=3",),
+    "avro": ("cramjam>=2.11", "fastavro>=1.14"),
+    "aws": ("aiobotocore>=3.7",),
     "ftp": ("aioftp>=0.26",),
     "kafka": ("confluent-kafka>=2.12",),
     "ldap": ("ldap3>=2.9.1",),
     "mail": ("aiosmtpd>=1.4.3", "aiosmtplib>=4"),
     "mariadb": ("asyncmy>=0.3",),
-    "mqtt": ("paho-mqtt>=2.1",),
+    "mqtt": ("paho-mqtt>=2.2",),
     "ntlm": ("pyspnego>=0.11",),
     "odbc": ("pyodbc>=5.2",),
     "otel": (
@@ -29,7 +29,7 @@ EXTRAS: Final = {
     "sftp": ("asyncssh>=2.21", "bcrypt>=4"),
     "smb": ("smbprotocol>=1.15",),
     "soap": ("xmlsec>=1.3.16",),
-    "xlsx": ("openpyxl>=3.1.5", "xlsxwriter>=3.2"),
+    "xlsx": ("openpyxl>=3.1.5", "xlsxwriter>=3.3.6"),
     "xslt": ("saxonche>=13.1.1",),
     "yaml": ("pyyaml>=6",),
 }  # fmt: skip
