@@ -35,7 +35,8 @@ def preload() -> None:
     for package in map(importlib.import_module, ("esb", "esb_plugins")):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             if not module.name.endswith(("main", "main__", "pytest_plugin")) and _is_common(module.name):
-                importlib.import_module(module.name)
+                with suppress(ImportError):  # a command that needs the module meets the error itself
+                    importlib.import_module(module.name)
     gc.freeze()
     gc.enable()
 
