@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import cached_property
 from itertools import groupby
 from typing import Any, Literal, Protocol
 
@@ -34,6 +35,7 @@ from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.body_reads import Read
 from esb.expressions.key_template import KeyTemplate
 from esb.message.config_format import ConfigFormat
+from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
@@ -143,7 +145,7 @@ class CompiledCase(Struct, frozen=True, kw_only=True):
     to: tuple[RecipientItem, ...]
 
 
-class CompiledRoute(Struct, frozen=True, kw_only=True):
+class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """One route, ready for planning."""
 
     spec: RouteSpec
@@ -184,6 +186,11 @@ class CompiledRoute(Struct, frozen=True, kw_only=True):
     """The business keys of each part."""
     numberings: Mapping[str, Numbering] = {}
     """The formats with control numbers, by media type."""
+
+    @cached_property
+    def mask(self) -> Mask:
+        """Hides the route's hidden fields."""
+        return Mask(hidden_fields(self))
 
     @property
     def has_keys_by_value(self) -> bool:

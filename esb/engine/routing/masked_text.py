@@ -7,6 +7,7 @@ from itertools import takewhile
 from typing import Any
 
 from esb.config.model import RouteSpec
+from esb.engine.routing.compiled_route import CompiledRoute
 from esb.expressions import Program, TemplateProgram
 from esb.message.masking import Mask, searchable_text
 from esb.message.message import Message
@@ -16,6 +17,15 @@ _MAX_LOGGED_BYTES = 64_000
 
 class MaskedError(Exception):
     """Stands in the log for an error whose text has hidden values."""
+
+
+def mask_for(route: CompiledRoute, *messages: Message | None) -> Mask:
+    """The mask for the texts about messages of a route. They are searched only where the route hides fields."""
+    return (
+        with_message(route.mask, *(item for item in messages if item is not None))
+        if route.mask.has_fields
+        else route.mask
+    )
 
 
 def with_message(mask: Mask, *messages: Message) -> Mask:

@@ -21,8 +21,8 @@ from esb.engine.routing.compiled_route import (
     CompiledStep,
     CompiledTarget,
     all_steps,
-    hidden_fields,
 )
+from esb.engine.routing.masked_text import mask_for
 from esb.engine.routing.message_keys import SPLIT_HINT, fill_business_keys, fill_once, fill_part_key, fill_present_keys
 from esb.engine.routing.probe_mark import NOT_SENT, mark_headers
 from esb.engine.routing.recipient_list import RecipientList
@@ -54,7 +54,6 @@ from esb.errors import Invalid, MessageError, describe
 from esb.message.causes import Cause
 from esb.message.delivery_marks import REQUEST_ID_KEY, without_variables
 from esb.message.ids import derived_uid
-from esb.message.masking import Mask
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
 from esb.plugin.sources import Version
@@ -142,9 +141,8 @@ class Planner:
         self._routes = routes
         self._group = group
         self.listener: PlanListener | None = None  # for plans that are made without a listener of their own
-        mask = Mask(hidden_fields(route))
-        self._steps = StepRunner(route.spec.bad, self.scope, route.numberings, mask, AbsenceWatch(route))
-        self._recipients = RecipientList(route, self._steps, self.scope, stand_in, mask)
+        self._steps = StepRunner(route, self.scope, AbsenceWatch(route))
+        self._recipients = RecipientList(route, self._steps, self.scope, stand_in)
         self._encoder = DecisionEncoder()
         self._leading_steps = () if route.streaming else route.steps[: route.prefix_length]
         self._remaining_steps = [] if route.stops else [(step,) for step in route.steps[route.prefix_length :]]
@@ -548,19 +546,15 @@ class Planner:
 
     def _masked_reason(self, message: Message, ending: PlanEnded, context: PlanContext) -> str:
         """The reason without hidden values. Its errors are added to the decisions."""
-        mask = self._mask_for(message, context)
+        mask = mask_for(self.route, message, context.failed_message)
         context.decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in ending.errors)
         return mask.values(ending.reason)
 
     def _mask_refusal(self, message: Message, refusal: Invalid, context: PlanContext) -> None:
         """Removes the hidden values from a refusal: its source may log or store it."""
-        mask = self._mask_for(message, context)
+        mask = mask_for(self.route, message, context.failed_message)
         refusal.args = (mask.values(str(refusal)),)
         refusal.errors = tuple(replace(error, message=mask.values(error.message)) for error in refusal.errors)
-
-    def _mask_for(self, message: Message, context: PlanContext) -> Mask:
-        failed = context.failed_message
-        return self._steps.mask_for(message, *([] if failed is None or failed is message else [failed]))
 
     def _record(
         self,

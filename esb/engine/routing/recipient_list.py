@@ -33,7 +33,7 @@ from esb.expressions.key_template import FilledKey
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables
 from esb.message.element_text import element_text
 from esb.message.ids import derived_uid
-from esb.message.masking import Mask, searchable_text
+from esb.message.masking import searchable_text
 from esb.message.message import PROBE_HEADER, Copy, Headers, Message, MessageScope
 
 HandOver = Callable[[str, Message, PlanContext], None]
@@ -49,14 +49,12 @@ class RecipientList:
         steps: StepRunner,
         scope: Callable[[Message], MessageScope],
         stand_in: Callable[[str], CompiledTarget | None],
-        hidden: Mask,
     ) -> None:
         self._route = route
         self._spec = route.spec
         self._steps = steps
         self._scope = scope
         self._stand_in = stand_in
-        self._mask = hidden
 
     def add(self, items: Sequence[RecipientItem], message: Message, context: PlanContext, hand_over: HandOver) -> None:
         """Adds the deliveries for each item of a `to` to the context; `hand_over` passes the message to another route.
@@ -278,7 +276,7 @@ class RecipientList:
     def _mask_copy(self, copy: Message) -> Message:
         """The copy without hidden values. A tree is always written again, even if nothing in it is hidden: the original
         bytes may contain more than the tree."""
-        mask = with_message(self._mask, copy)
+        mask = with_message(self._route.mask, copy)
         headers, source = Headers(mask.tree(dict(copy.headers))), mask.source(copy.source)
         copy = copy.with_(headers=headers, source=source, local=mask.tree(copy.local))
         if type(copy.body) is not bytes:

@@ -17,17 +17,15 @@ from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, Com
 from esb.engine.routing.content_router import RoutingDecision
 from esb.engine.routing.decimal_marks import NO_MARKS
 from esb.engine.routing.log_extras import about_message
-from esb.engine.routing.masked_text import masked_error, with_message
+from esb.engine.routing.masked_text import mask_for, masked_error
 from esb.engine.routing.route_reads import PointKey
 from esb.engine.routing.unnumbered import refuse_hidden_places
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
 from esb.expressions.key_template import KeyTemplate, former_text
-from esb.message.masking import Mask
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked, Version
-from esb.plugin.numbering import Numbering
 from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.plugin.watchdog import name_if_slow
 
@@ -231,21 +229,12 @@ class AnsweredStep:
 
 
 class StepRunner:
-    """Runs steps. `default_outcome` decides about bad data where a step has no `bad`; `scope` creates the variables;
-    `mask` hides the route's hidden fields; `watch` reports the names that no message has."""
+    """Runs the steps of a route. `scope` creates the variables; `watch` reports the names that no message has."""
 
-    def __init__(
-        self,
-        default_outcome: OutcomeSpec,
-        scope: Callable[[Message], MessageScope],
-        numberings: Mapping[str, Numbering],
-        mask: Mask,
-        watch: AbsenceWatch,
-    ) -> None:
+    def __init__(self, route: CompiledRoute, scope: Callable[[Message], MessageScope], watch: AbsenceWatch) -> None:
         self.watch = watch
-        self._mask = mask
-        self._numberings = numberings
-        self._default_outcome = default_outcome
+        self._route = route
+        self._numberings = route.numberings
         self._scope = scope
         self._logged_faults: set[tuple[str, type[BaseException]]] = set()
 
@@ -356,16 +345,12 @@ class StepRunner:
         if context.listener is not None:
             context.listener.on_step(step, message, error)
 
-    def mask_for(self, *messages: Message) -> Mask:
-        """The mask for the texts about these messages. They are searched only where fields are hidden."""
-        return with_message(self._mask, *messages) if self._mask.has_fields else self._mask
-
     def _handle_bad_data(
         self, step: CompiledStep, message: Message, error: MessageError, context: PlanContext
     ) -> Sequence[Message]:
-        outcome = worst_outcome(error, step.bad or self._default_outcome)
+        outcome = worst_outcome(error, step.bad or self._route.spec.bad)
         if outcome.kind == "note" and not _protects(step):  # the values are still readable
-            mask = self.mask_for(message)
+            mask = mask_for(self._route, message)
             first = mask.values(str(error))
             more = [f"{step.name}: {found.place}: {mask.values(found.message)}" for found in error.errors[1:]]
             context.decisions.notes = (*context.decisions.notes, f"{step.name}: {first}", *more)
@@ -391,7 +376,7 @@ class StepRunner:
     def bad_data_error(self, error: MessageError, outcome: OutcomeSpec | None) -> PlanEnded | Invalid:
         """The error for bad data: Invalid for a rejection, which the sender gets, or PlanEnded with state and
         reason."""
-        outcome = outcome or self._default_outcome
+        outcome = outcome or self._route.spec.bad
         if outcome.kind == "reply":
             return Invalid(outcome.reason or str(error), code=error.code, errors=error.errors, status=outcome.status)
         state = OUTCOME_STATES.get(outcome.kind, "quarantined")
@@ -404,7 +389,7 @@ class StepRunner:
         log.error(
             "step %s: error in its code",
             step.name,
-            exc_info=None if known in self._logged_faults else masked_error(error, self.mask_for(message)),
+            exc_info=None if known in self._logged_faults else masked_error(error, mask_for(self._route, message)),
             extra=about_message(message, "plugin.fault", "M290"),
         )
         self._logged_faults.add(known)
@@ -421,7 +406,7 @@ class StepRunner:
         text = f"planning failed with an error in the code of a plugin: {type(error).__name__}: {describe(error)}"
         log.error(
             "planning failed with an error in the code of a plugin",
-            exc_info=masked_error(error, self.mask_for(message)),
+            exc_info=masked_error(error, mask_for(self._route, message)),
             extra=about_message(message, "plugin.fault", "M290"),
         )
         return PlanEnded("quarantined", text, (Problem("M290", text, "fix the plugin, then release"),))
