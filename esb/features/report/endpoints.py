@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypedDict
 
+from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import BadRequest, parse_time
@@ -36,7 +37,7 @@ class ReportRequest(TypedDict, total=False):
 
 
 class RouteReport(TypedDict):
-    name: str
+    name: Identity[str]
     made: int
     split: int
     open: int
@@ -51,7 +52,7 @@ class RouteReport(TypedDict):
 
 
 class TargetReport(TypedDict):
-    name: str
+    name: Identity[str]
     waiting: int
     planned: int
     delivered: int
@@ -64,7 +65,7 @@ class TargetReport(TypedDict):
 
 
 class CauseJson(TypedDict):
-    name: str
+    name: Identity[str]
     place: str
     cause: str
     affected: int
@@ -74,7 +75,7 @@ class CauseJson(TypedDict):
 
 
 class CaseHits(TypedDict):
-    name: str
+    name: Identity[str]
     route: str
     case: str
     hits: int
@@ -90,7 +91,7 @@ class PreviousPeriod(TypedDict):
 class ReportedIncident(TypedDict):
     """It has no numbers: each worker and node has a copy, and they would be added up."""
 
-    name: str
+    name: Identity[str]
     subject: str
     summary: str
     opened: str
@@ -98,7 +99,7 @@ class ReportedIncident(TypedDict):
 
 
 class CallerJson(TypedDict):
-    name: str
+    name: Identity[str]
     source: str
     address: str
     version: str
@@ -106,14 +107,14 @@ class CallerJson(TypedDict):
     caller: str
     accepted: int
     refused: int
-    last: str
+    last: Latest[str]
 
 
 class Report(TypedDict):
     bus: str
     since: str
     until: str
-    first: str | None
+    first: Earliest[str | None]
     routes: list[RouteReport]
     targets: list[TargetReport]
     causes: list[CauseJson]
