@@ -1,8 +1,20 @@
-"""The legal holds as pruning reads them."""
+"""The legal holds as pruning reads them, and as a new store takes them over."""
 
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from esb.engine.store.outbox.transaction import Transaction
+
+
+class HoldRow(NamedTuple):
+    """`route` is "" for a hold on a subject. The engine does not read `about`."""
+
+    name: str
+    route: str
+    about: bytes
 
 
 def not_on_hold(ended: str = "m.closed_at") -> str:
@@ -15,3 +27,20 @@ OR EXISTS (SELECT 1 FROM legal_hold h WHERE h.route = m.route OR (h.route = '' A
 def read_held_routes(db: sqlite3.Connection) -> dict[str, str]:
     """The route of each hold by its name; "" for a hold on a subject."""
     return dict(db.execute("SELECT name, route FROM legal_hold ORDER BY name").fetchall())
+
+
+def has_holds_table(db: sqlite3.Connection) -> bool:
+    """False for a store before its migration."""
+    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'legal_hold'").fetchone() is not None
+
+
+def read_hold_rows(db: sqlite3.Connection) -> list[HoldRow]:
+    """All holds by name."""
+    query = "SELECT name, route, about FROM legal_hold ORDER BY name"
+    return [HoldRow(*row) for row in db.execute(query)] if has_holds_table(db) else []
+
+
+def add_holds(transaction: Transaction, found: Iterable[HoldRow]) -> None:
+    """Adds the holds that this store lacks. One on a subject stops all pruning until its messages are listed."""
+    for row in {row.name: row for row in found}.values():
+        transaction.db.execute("INSERT OR IGNORE INTO legal_hold (name, route, about) VALUES (?, ?, ?)", row)

@@ -13,12 +13,11 @@ from esb.admin.store import config_history
 from esb.admin.store.journal_offline import chain_offline
 from esb.config.model import Config
 from esb.engine.bus import Bus
+from esb.engine.store.hold_terms import HoldRow, add_holds, read_hold_rows
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import StoreError, StoreLocked
-from esb.features.erasure.store import holds
-from esb.features.erasure.store.holds import Hold
 
 log = logging.getLogger("esb.config")
 
@@ -29,10 +28,10 @@ async def import_holds(bus: Bus) -> None:
     if (await bus.store.query(config_history.read_last_change))[0]:
         return
     if found := await asyncio.to_thread(_read_other_holds, bus.cluster.workers.folder, bus.config):
-        await bus.store.write(partial(holds.import_holds, found=found))
+        await bus.store.write(partial(add_holds, found=found))
 
 
-def _read_other_holds(folder: Path, running: Config) -> list[Hold]:
+def _read_other_holds(folder: Path, running: Config) -> list[HoldRow]:
     """The holds of the stores that have run before. Retired ones miss later releases, and count only without others."""
     stores = [store for store in find_stores(folder).values() if store.resolve() != running.data_folder.resolve()]
     retired = [file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")]
@@ -43,10 +42,10 @@ def _read_other_holds(folder: Path, running: Config) -> list[Hold]:
     return []
 
 
-def _read_holds(folder: Path) -> list[Hold] | None:
+def _read_holds(folder: Path) -> list[HoldRow] | None:
     """None for a store that is new too, or cannot be read: `import_history` reports that."""
     with suppress(StoreError), open_reader(folder) as reader:
-        found = reader.query(holds.read_holds)
+        found = reader.query(read_hold_rows)
         return found if found or reader.query(config_history.read_last_change)[0] else None
     return None
 

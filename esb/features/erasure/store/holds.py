@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.hold_terms import has_holds_table, read_hold_rows
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Sources, find_family
 from esb.features.erasure.store.subject import Subject
@@ -42,9 +43,7 @@ _decode = msgspec.msgpack.Decoder(Hold).decode
 
 def read_holds(db: sqlite3.Connection) -> list[Hold]:
     """All holds by name; none in a store before its migration."""
-    if not _is_migrated(db):
-        return []
-    return [_decode(about) for (about,) in db.execute("SELECT about FROM legal_hold ORDER BY name")]
+    return [_decode(row.about) for row in read_hold_rows(db)]
 
 
 def save_hold(transaction: Transaction, hold: Hold) -> None:
@@ -53,13 +52,6 @@ def save_hold(transaction: Transaction, hold: Hold) -> None:
     transaction.db.execute(
         "INSERT INTO legal_hold (name, route, about) VALUES (?, ?, ?)", (hold.name, hold.route, about)
     )
-
-
-def import_holds(transaction: Transaction, found: Iterable[Hold]) -> None:
-    """Adds the holds of other stores that this one lacks."""
-    known = {hold.name for hold in read_holds(transaction.db)}
-    for hold in {hold.name: hold for hold in found if hold.name not in known}.values():
-        save_hold(transaction, hold)
 
 
 def delete_hold(transaction: Transaction, name: str) -> bool:
@@ -99,8 +91,4 @@ def count_covered(db: sqlite3.Connection, hold: Hold) -> int:
 
 def count_waiting(db: sqlite3.Connection) -> list[tuple[str, int]]:
     """The erasures that are not complete, each with the number of messages that it waits for."""
-    return db.execute("SELECT id, waits FROM erasure ORDER BY id").fetchall() if _is_migrated(db) else []
-
-
-def _is_migrated(db: sqlite3.Connection) -> bool:
-    return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'legal_hold'").fetchone() is not None
+    return db.execute("SELECT id, waits FROM erasure ORDER BY id").fetchall() if has_holds_table(db) else []
