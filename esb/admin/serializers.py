@@ -124,6 +124,7 @@ class MessageJson(TypedDict):
     route: str
     state: str
     reason: str
+    cause: NotRequired[str]  # an older node gives none
     made: str
     accepted: str
     closed: str | None
@@ -184,7 +185,7 @@ def message_json(row: MessageRow, redactor: TextRedactor) -> MessageJson:
         "id": row.uid, "route": row.route, "state": row.state, "reason": redactor.redact_text(row.reason),
         "made": row.made, "accepted": format_time(row.accepted_at),
         "closed": None if row.closed_at is None else format_time(row.closed_at), "size": row.size,
-        "keys": redactor.redact_keys(row.route, row.keys), "part": row.part, "stage": row.stage,
+        "keys": redactor.redact_keys(row.route, row.keys), "part": row.part, "stage": row.stage, "cause": row.cause,
     }  # fmt: skip
 
 

@@ -10,7 +10,7 @@ from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules
 from esb.engine.store.journeys import Journey
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import NO_CASE
+from esb.message.causes import Cause
 
 _CLASS_OF_CODE = {
     "M21": "decode", "M22": "encode", "M23": "invalid", "M24": "unroutable", "M25": "expression", "M26": "timeout",
@@ -24,7 +24,7 @@ _COMMAND_OF_STATE = {"quarantined": "quarantine", "unmatched": "parked"}
 def error_class_of(record: DeadLetterRecord) -> str:
     """The error class of a delivery's last attempt, or of a message's first error; "" where nothing failed."""
     letter = record.letter
-    if letter.reason.startswith("poison"):
+    if letter.cause == "poison":
         return "poison"
     if letter.kind == "delivery":
         return record.kind
@@ -45,7 +45,7 @@ def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> 
         return f"esb {_COMMAND_OF_STATE.get(letter.state, letter.state)} release {letter.id}"
     if letter.kind == "delivery":
         return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record))
-    text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record), letter.reason)
+    text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record), letter.cause)
     rules = broken_rules({"errors": [item for item in record.errors if item.get("code") in FINDING_CODES]})
     if letter.state != "quarantined" or not rules:
         return text
@@ -62,7 +62,7 @@ def journey_next_step(journey: Journey) -> str:
             kind = row.attempt_rows[-1].kind if row.attempt_rows else ""
             return delivery_next_step(row.id, row.state, row.target, kind)
     message = journey.message
-    return message_next_step(message.uid, message.state, message.route, "", message.reason)
+    return message_next_step(message.uid, message.state, message.route, "", message.cause)
 
 
 def delivery_next_step(name: str, state: str, target: str, kind: str) -> str:
@@ -97,11 +97,11 @@ def delivery_next_step(name: str, state: str, target: str, kind: str) -> str:
             return release
 
 
-def message_next_step(uid: str, state: str, route: str, kind: str, reason: str) -> str:
-    """The next step for a message whose planning ended with this error class and reason."""
+def message_next_step(uid: str, state: str, route: str, kind: str, cause: Cause) -> str:
+    """The next step for a message whose planning ended with this error class and cause."""
     if state not in HELD_STATES:
         return "esb status"
-    if state == "unmatched" and reason == NO_CASE:
+    if state == "unmatched" and cause == "no-case":
         return f"add a case to route {route}, then esb parked release {uid}"
     if state == "unmatched":
         return f"decide by its reason: esb parked release {uid}, or esb parked discard {uid} --why REASON"

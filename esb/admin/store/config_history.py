@@ -16,7 +16,7 @@ from esb.engine.store.config_changes import (
     Plan,
     read_history,
 )
-from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
+from esb.engine.store.journal_chain import OperatorAction, append_record
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
@@ -32,24 +32,24 @@ def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) 
     return Plan(running.hash, wanted.hash, dict(moved), requested_plan(running, wanted, moved).hash)
 
 
-_SIGNED = """SELECT d.hash, a.actor, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
-WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
-_SIGNATURES = """SELECT a.at, a.actor, a.what, a.object, a.why, d.hash, d.kind, d.body, d.at FROM action a
-JOIN definition d ON d.hash = substr(a.object, 6) WHERE a.what = 'approve' AND a.object LIKE 'plan %'"""
+_SIGNED = """SELECT d.hash, a.actor, d.body FROM plan_action a JOIN definition d ON d.hash = a.plan
+WHERE a.what = 'approve'"""
+_SIGNATURES = """SELECT a.at, a.actor, a.what, a.object, a.why, a.plan, d.hash, d.kind, d.body, d.at
+FROM plan_action a
+JOIN definition d ON d.hash = a.plan WHERE a.what = 'approve'"""
 _HAS_ACTION = "SELECT 1 FROM action WHERE (at, actor, what, object) = (?, ?, ?, ?)"
 _SAVE_PLAN = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, 'plan', ?, ?)"
-_CHANGES_SINCE = """SELECT a.at, a.actor, a.what, a.object, a.why FROM action a
-JOIN definition d ON d.hash = substr(a.object, 6)
-WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at > ? ORDER BY a.rowid"""
-_LAST = """SELECT at, what, object FROM action WHERE object LIKE 'plan %' AND what != 'approve'
-ORDER BY rowid DESC LIMIT 1"""
+_CHANGES_SINCE = """SELECT a.at, a.actor, a.what, a.object, a.why, a.plan FROM plan_action a
+JOIN definition d ON d.hash = a.plan
+WHERE a.what != 'approve' AND a.at > ? ORDER BY a.id"""
+_LAST = "SELECT at, what, object FROM plan_action WHERE what != 'approve' ORDER BY id DESC LIMIT 1"
 _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
 
 
 def save_plan(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
     """Saves a plan with an action on it: the change itself, or a signature."""
     transaction.db.execute(_SAVE_PLAN, (plan.hash, msgspec.msgpack.encode(plan), transaction.now))
-    log_action(transaction, act, f"plan {plan.hash}")
+    append_record(transaction, transaction.now, act.actor, act.what, f"plan {plan.hash}", act.why, plan.hash)
 
 
 def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved: Mapping[str, str]) -> None:
@@ -83,7 +83,7 @@ class ChangeRecords(Struct, frozen=True):
     """Changes of one store, to be copied into another: the oldest first, with the plans and configurations that they
     name."""
 
-    actions: Sequence[tuple[float, str, str, str, str]] = ()
+    actions: Sequence[tuple[float, str, str, str, str, str]] = ()
     definitions: Sequence[tuple[str, str, bytes, float]] = ()
 
     @property
@@ -111,8 +111,8 @@ def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecor
 
 def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
     """The signatures of the plans that begin with this configuration."""
-    rows = [row for row in db.execute(_SIGNATURES) if msgspec.msgpack.decode(row[7], type=Plan).before == before]
-    return ChangeRecords([row[:5] for row in rows], [row[5:] for row in rows])
+    rows = [row for row in db.execute(_SIGNATURES) if msgspec.msgpack.decode(row[8], type=Plan).before == before]
+    return ChangeRecords([row[:6] for row in rows], [row[6:] for row in rows])
 
 
 def import_changes(transaction: Transaction, found: ChangeRecords) -> None:

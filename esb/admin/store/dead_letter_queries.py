@@ -14,7 +14,9 @@ from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journeys import (
+    DELIVERY_CAUSE,
     MESSAGE,
+    MESSAGE_CAUSE,
     AttemptRow,
     Journey,
     delivery_id,
@@ -25,6 +27,7 @@ from esb.engine.store.journeys import (
 )
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
+from esb.message.causes import Cause
 
 Kind = Literal["delivery", "message"]
 
@@ -81,6 +84,7 @@ class DeadLetter(Struct, frozen=True, kw_only=True):
     size: int
     edited: bool
     by_delivery: bool = False
+    cause: Cause = ""
 
 
 class DeadLetterBody(Struct, frozen=True):
@@ -121,9 +125,9 @@ _HELD_DELIVERIES = """FROM delivery d INDEXED BY delivery_held JOIN message m ON
 WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
 _HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
 _DELIVERY = f"""SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, {_NAMES["d"]}, m.accepted_at,
-d.ended_at, d.attempts, d.crashes, d.size, d.edited IS NOT NULL"""
+d.ended_at, d.attempts, d.crashes, d.size, d.edited IS NOT NULL, {DELIVERY_CAUSE} AS cause"""
 _MESSAGE = f"""SELECT m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]}, m.accepted_at, m.closed_at,
-coalesce(b.size, 0), m.edited IS NOT NULL, m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING}"""
+coalesce(b.size, 0), m.edited IS NOT NULL, m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING}, {MESSAGE_CAUSE} AS cause"""
 _DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
 _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
 _ONE_DELIVERY = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
@@ -140,8 +144,8 @@ min(m.accepted_at), max(m.accepted_at), max(d.id) {_HELD_DELIVERIES}"""
 _MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max({opened("m.reason")}), count(*),
 min(m.accepted_at), max(m.accepted_at), max(m.id) FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
 
-_WITHOUT_TARGET = f"""SELECT target, sum({opened("error")} LIKE 'no-target:%'), count(*)
-FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
+_WITHOUT_TARGET = f"""SELECT target, sum({DELIVERY_CAUSE} = 'no-target'), count(*)
+FROM delivery d INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
 _HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
 _COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
 WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
@@ -322,6 +326,7 @@ def _delivery_letter(row: Row) -> DeadLetter:
         crashes=row[12],
         size=row[13],
         edited=bool(row[14]),
+        cause=row[15],
     )
 
 
@@ -343,6 +348,7 @@ def _message_letter(row: Row) -> DeadLetter:
         size=row[8],
         edited=bool(row[9]),
         by_delivery=bool(row[10]),
+        cause=row[11],
     )
 
 

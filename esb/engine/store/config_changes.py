@@ -54,8 +54,8 @@ class Change(Struct, frozen=True, kw_only=True):
 
 
 MOVED_TARGETS = ("table", "moved")
-_READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM action a JOIN definition d ON d.hash = substr(a.object, 6)
-WHERE a.object LIKE 'plan %' AND a.what != 'approve' AND a.at <= ? ORDER BY a.rowid DESC LIMIT ?"""
+_READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM plan_action a JOIN definition d ON d.hash = a.plan
+WHERE a.what != 'approve' AND a.at <= ? ORDER BY a.id DESC LIMIT ?"""
 
 
 def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[Change]:

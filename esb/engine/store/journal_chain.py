@@ -26,8 +26,8 @@ _SALT_BYTES: Final = 16
 _CHUNK_ROWS: Final = 5000
 
 _COLUMNS = "rowid, at, actor, what, object, why"
-_INSERT = """INSERT INTO action (at, actor, what, object, why, number, salt, digest, hash)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+_INSERT = """INSERT INTO action (at, actor, what, object, why, number, salt, digest, hash, plan)
+VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 
 
 class Link(Struct, frozen=True):
@@ -76,12 +76,14 @@ def next_link(before: Link, at: float, actor: str, what: str, digest: bytes) -> 
     return Link(number, hash_fields(before.hash.hex(), str(number), f"{at:.6f}", actor, what, digest.hex()))
 
 
-def append_record(transaction: Transaction, at: float, actor: str, what: str, object: str, why: str) -> None:
-    """Adds a record at the end of the chain."""
+def append_record(
+    transaction: Transaction, at: float, actor: str, what: str, object: str, why: str, plan: str = ""
+) -> None:
+    """Adds a record at the end of the chain. `plan` is the hash of the plan that it applies or signs."""
     db, salt = transaction.db, os.urandom(_SALT_BYTES)
     digest = hash_fields(salt.hex(), object, why)
     link = next_link(read_head(db), at, actor, what, digest)
-    db.execute(_INSERT, (at, actor, what, object, why, link.number, salt, digest, link.hash))
+    db.execute(_INSERT, (at, actor, what, object, why, link.number, salt, digest, link.hash, plan))
     _save_head(db, link)
 
 

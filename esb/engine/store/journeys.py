@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
+from esb.message.causes import Cause
 
 
 class MessageRow(Struct, frozen=True, kw_only=True):
@@ -30,6 +31,7 @@ class MessageRow(Struct, frozen=True, kw_only=True):
     part: int | None
     stage: str
     open: int
+    cause: Cause = ""
 
 
 class AttemptRow(Struct, frozen=True, kw_only=True):
@@ -91,8 +93,12 @@ class Journey(Struct, frozen=True, kw_only=True):
     edited: int | None
 
 
-MESSAGE = """SELECT m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
-coalesce(b.size, 0), m.keys, m.part, m.stage, m.open FROM message m LEFT JOIN body b ON b.id = m.body"""
+MESSAGE_CAUSE = "(SELECT f.cause FROM message_facts f WHERE f.id = m.id)"
+DELIVERY_CAUSE = "(SELECT f.cause FROM delivery_facts f WHERE f.id = d.id)"
+"""For the queries of commands: a store that is not migrated yet has no column `cause`, but has these views."""
+MESSAGE = f"""SELECT m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
+coalesce(b.size, 0), m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause
+FROM message m LEFT JOIN body b ON b.id = m.body"""
 """The columns that `message_row` reads."""
 _MORE = f"""SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()}, b.media,
 p.uid, r.uid, m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
@@ -126,6 +132,7 @@ def message_row(row: Row) -> MessageRow:
         part=row[10],
         stage=row[11],
         open=row[12],
+        cause=row[13],
     )
 
 

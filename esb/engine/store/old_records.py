@@ -35,7 +35,7 @@ _TO_MERGE = f"FROM account WHERE {_OWN} AND hour > 0 AND hour < :daily_before AN
 _MERGE = f"""INSERT INTO account SELECT book, name, {_MERGED_HOUR}, entry, sum(n) {_TO_MERGE} GROUP BY 3, 4
 ON CONFLICT DO UPDATE SET n = n + excluded.n"""
 
-_IS_PLAN = "object LIKE 'plan %'"
+_IS_PLAN = "plan <> ''"
 _IS_OLD = f"""rowid < min(
     (SELECT (max(rowid) + 1 - ?1) / max(1, ?1 / 10) * max(1, ?1 / 10) FROM action),
     coalesce((SELECT rowid FROM action WHERE at >= ?2 ORDER BY rowid LIMIT 1), 1 << 62)
@@ -43,8 +43,9 @@ _IS_OLD = f"""rowid < min(
     SELECT rowid FROM action WHERE {_IS_PLAN} AND what <> 'approve'
     ORDER BY rowid DESC LIMIT 1 OFFSET {RETAINED_CHANGES}
 )))"""
+_PLANS = f"SELECT plan FROM action WHERE rowid BETWEEN ? AND ? AND {_IS_PLAN}"
 _DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
-(SELECT substr(value, 6) FROM json_each(?) EXCEPT SELECT substr(object, 6) FROM action WHERE {_IS_PLAN})"""
+(SELECT value FROM json_each(?) EXCEPT SELECT plan FROM action WHERE {_IS_PLAN})"""
 
 
 def read_accounts(db: sqlite3.Connection) -> list[tuple[str, str]]:
@@ -66,7 +67,10 @@ def delete_actions(transaction: Transaction, before: float) -> bool:
     """Deletes a chunk of the actions before this time; True when more may be left. Changes of the configuration and
     their signatures stay, except those that only brought other rows of a lookup database."""
     old = list(read_records(transaction.db, _IS_OLD, MIN_RETAINED_ACTIONS, before, limit=CHUNK_ACTIONS))
-    objects = [record.object for record in remove_records(transaction, old)] if old else []
-    if plans := [name for name in objects if name.startswith("plan ")]:
+    if not old:
+        return False
+    plans = [plan for (plan,) in transaction.db.execute(_PLANS, (old[0].row, old[-1].row))]
+    removed = remove_records(transaction, old)
+    if plans:
         transaction.db.execute(_DELETE_PLANS, (msgspec.json.encode(plans).decode(),))
-    return len(old) == CHUNK_ACTIONS and bool(objects)
+    return len(old) == CHUNK_ACTIONS and bool(removed)

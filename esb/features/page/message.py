@@ -21,6 +21,7 @@ from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.timeline import list_events
 from esb.features.page.visit import Notice, Refused, Visit
+from esb.message.causes import received_cause
 
 _CRITERIA: Final = ("q", "route", "target", "state", "since", "until", "bodies")
 BODY_SEARCH_S: Final = 86400
@@ -142,7 +143,8 @@ async def _explain(visit: Visit, message: Any, unmask: Mapping[str, str | None])
 
 def _why_only_on_request(message: Any) -> str:
     codes = [error["code"] for error in message["trace"].get("errors", ())]
-    if message["reason"].startswith("poison") or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):
+    cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
+    if cause == "poison" or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):
         return "This message made a step fail, hang or crash. It may do so again."
     return "This message is large. Its steps take time of the running bus." if message["size"] > MAX_RERUN_BYTES else ""
 

@@ -16,9 +16,8 @@ from esb.admin.serializers import WithNext
 from esb.admin.store import message_queries
 from esb.admin.store.replay import Output, Selected, resend_outputs
 from esb.engine.staged.store.continuation import plan_again
-from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.engine.store.journeys import read_journey
+from esb.engine.store.journeys import MESSAGE_CAUSE, read_journey
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.replay import records
 from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
@@ -28,8 +27,7 @@ from esb.features.replay.requests import SendAgainRequest
 from esb.features.replay.trials import is_sent
 
 _DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
-AND made IN ('source', 'part', 'route') AND {opened("reason")} NOT LIKE '%duplicate%'
-AND {opened("reason")} NOT LIKE 'discarded%'
+AND made IN ('source', 'part', 'route') AND {MESSAGE_CAUSE} NOT IN ('duplicate', 'discarded')
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id) AND NOT EXISTS (SELECT 1 FROM message WHERE parent = m.id)
 """
 

@@ -12,6 +12,7 @@ from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
 from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.engine.store.outbox import unsaved_counts
+from esb.message.causes import received_cause
 
 if TYPE_CHECKING:
     from esb.admin.dry_run.failed_deliveries import DeliveryTrial
@@ -32,7 +33,8 @@ def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
     """The target of each delivery whose last round is delivered, by the id of that round. A dropped message has its
     own id, and no target."""
     if message["state"] == "dropped" and not message["deliveries"]:
-        return {} if re.search("^discarded|duplicate", message["reason"]) else {message["id"]: ""}
+        cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
+        return {} if cause in ("duplicate", "discarded") else {message["id"]: ""}
     rounds = sorted(message["deliveries"], key=lambda item: (len(item["id"]), item["id"]))
     last = {(item["target"], re.sub(r"(?<=.{38})\.r\d+$", "", item["id"])): item for item in rounds}
     return {item["id"]: item["target"] for item in last.values() if item["state"] == "delivered"}

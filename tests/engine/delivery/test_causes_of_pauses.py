@@ -38,7 +38,7 @@ async def test_the_pause_of_an_operator_is_no_open_circuit(tmp_path: Path) -> No
 
 async def test_an_open_circuit_is_one_after_a_restart(tmp_path: Path) -> None:
     async with open_harness(CONFIG, folder=tmp_path) as bus:
-        bus.targets["erp"].answer("503")
+        bus.targets["erp"].answer("502")
         await send(bus)
     async with open_harness(CONFIG, folder=tmp_path) as bus:
         assert (await count_open_circuits(bus), bus.bus.outbound.lanes["erp"].flow.pause.probe) == (1, 420)
