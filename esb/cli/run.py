@@ -39,7 +39,6 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.errors import ConfigError, SecretMissing, StoreError
-from esb.features.alerts.watcher import run_alerts
 from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
@@ -309,7 +308,6 @@ async def _run_bus(
             )
         )
         address = await stack.enter_async_context(serve_api(bus, metrics))
-        bus.tasks.start(run_alerts(bus), name="alerts")
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         await _wait_for_sources(bus, stopping)

@@ -19,9 +19,18 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.incidents import Status
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
+
+
+@hook
+def esb_open(bus: Bus) -> None:
+    if not bus.is_test:
+        from esb.features.alerts.watcher import run_alerts
+
+        bus.background["alerts"] = lambda: run_alerts(bus)
 
 
 @hook

@@ -10,6 +10,8 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
 
+NEEDS = ("alerts", "caller_limits", "page", "quality")
+
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:

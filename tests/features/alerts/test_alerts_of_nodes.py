@@ -12,7 +12,6 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.features.alerts.records import read_incidents
-from esb.features.alerts.watcher import run_alerts
 
 CONFIG = """
 esb = 1
@@ -44,11 +43,10 @@ async def has_sent_all(node: Node) -> bool:
 async def test_two_nodes_notify_once_for_their_sum_and_the_second_resolves(broker: Rabbit, tmp_path: Path) -> None:
     async with peer() as hook, AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG.replace("HOOK", hook.url()))
-        first = one.bus.tasks.start(run_alerts(one.bus), name="alerts")
+        [first] = [task for task in one.bus.tasks._tasks if task.get_name() == "alerts"]  # the first node watches
         for node in (one, two):
             await node.send("{")
         await until(lambda: has_sent_all(one))
-        two.bus.tasks.start(run_alerts(two.bus), name="alerts")
         await until(lambda: has_sent_all(two), what="the watcher gives the other node its copy")
         assert [item["summary"] for item in (await two.ask("/status"))["alerts"]] == [
             "Route orders has quarantined messages: 2"
