@@ -13,9 +13,9 @@ from esb.admin.changes.file_watcher import watch_files
 from esb.admin.changes.outdated_warning import watch_outdated
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.backlog_trend import BacklogTrend
-from esb.admin.monitoring.disk_sampler import DiskSampler
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
+from esb.admin.monitoring.system_view import DiskSampler
 from esb.engine.bus import Bus
 
 

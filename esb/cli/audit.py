@@ -2,20 +2,35 @@
 
 from __future__ import annotations
 
+import hmac
+import json
+import re
+import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
-from esb.cli.audit_head import read_heads, save_heads, signing_keys
-from esb.cli.audit_syslog import format_syslog
+from esb.admin.serializers import format_time
 from esb.cli.client import call_api, load_reachable_config
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line
+from esb.config.durable_write import write_whole
 from esb.config.model import Config
-from esb.errors import counted
+from esb.errors import SecretMissing, counted
+from esb.keys import Key, Keys, parse_keys
+from esb.redaction import Secrets
+
+_LOG_AUDIT: Final = 13
+_WARNING, _INFORMATIONAL = 4, 6
+_MAX_SEQUENCE: Final = 2**31 - 1
+
+MAX_HEAD_BYTES: Final = 1_000_000
 
 PAGE_RECORDS = 200
 MAX_NAMED_RECORDS = 20
@@ -27,6 +42,74 @@ _FILTERS = {
     "--since": "Only records from this time on, such as 2026-03-01T02:10:00+01:00.",
     "--until": "Only records before this time.",
 }
+
+
+def format_syslog(record: Mapping[str, Any]) -> str:
+    """One line of printable ASCII. The message is the record as JSON, with its long fields last, because receivers cut
+    long lines. Own structured data would need an enterprise number."""
+    priority = 8 * _LOG_AUDIT + (_WARNING if record["what"].startswith("refused ") else _INFORMATIONAL)
+    number = record["number"]
+    data = f'[meta sequenceId="{(number - 1) % _MAX_SEQUENCE + 1}"]' if number > 0 else "-"
+    names = [_name(record["host"], 255), "esb", _name(record["store"], 128), _name(record["what"], 32)]
+    message = json.dumps(record, separators=(",", ":")).replace("\x7f", "\\u007f")
+    return f"<{priority}>1 {record['at']} {' '.join(names)} {data} {message}"
+
+
+def _name(text: str, most: int) -> str:
+    return re.sub(r"[^!-~]", "-", text)[:most] or "-"
+
+
+class SignedHead(Struct, frozen=True, forbid_unknown_fields=True):
+    """`stores` has `NUMBER:HASH` by the id of each store. `key` is the id of the key."""
+
+    at: str
+    stores: dict[str, str]
+    key: str
+    signature: str = ""
+
+    def sign(self, key: Key) -> str:
+        content = msgspec.json.encode([self.at, self.stores], order="sorted")
+        return hmac.new(key.derive("audit head"), content, "sha256").hexdigest()
+
+
+def signing_keys(config: Config) -> Keys:
+    """The keys of `[bus] audit_key`. Ends with 2 without them."""
+    name = config.bus.audit_key
+    if name is None:
+        raise CommandError('C871 a head is signed with a key: write audit_key = "secret:NAME" under [bus]', 2)
+    try:
+        return parse_keys(Secrets(config.secrets, config.folder).read(name), name)
+    except SecretMissing as error:
+        raise CommandError(f"{error.code} {error}", 2) from error
+
+
+def save_heads(file: Path, stores: Mapping[str, str], keys: Keys) -> None:
+    """Writes the file. Ends with 2 when it cannot."""
+    head = SignedHead(format_time(time.time()), dict(stores), keys.current.id)
+    content = msgspec.json.encode(replace(head, signature=head.sign(keys.current)))
+    if file.exists() and not file.is_file():
+        raise CommandError(f"C871 {file} is not a file", 2)
+    try:
+        write_whole(file.resolve(), msgspec.json.format(content) + b"\n")
+    except OSError as error:
+        raise CommandError(f"C871 {file} cannot be written: {error.strerror}", 2) from error
+
+
+def read_heads(file: Path, keys: Keys) -> Mapping[str, str]:
+    """The heads in a file. Ends with 2 when it is no head, and with 1 when its signature is wrong."""
+    try:
+        with file.open("rb") as opened:
+            head = msgspec.json.decode(opened.read(MAX_HEAD_BYTES).decode("utf-8-sig"), type=SignedHead)
+    except OSError as error:
+        raise CommandError(f"C871 {file} cannot be read: {error.strerror}", 2) from error
+    except (ValueError, msgspec.DecodeError) as error:
+        raise CommandError(f"C871 {file} is not a file of esb audit verify --save-head: {error}", 2) from error
+    key = keys.find(head.key)
+    if key is None:
+        raise CommandError(f"C871 {file} is signed with the key {head.key:.8}, which [bus] audit_key lacks", 1)
+    if not hmac.compare_digest(head.sign(key).encode(), head.signature.encode()):
+        raise CommandError(f"C871 {file} was changed after it was signed", 1)
+    return head.stores
 
 
 @click.group(epilog="Example: esb audit verify")

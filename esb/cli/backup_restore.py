@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import re
+import shutil
+from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
+from typing import Final
 
 import click
 import msgspec
@@ -10,7 +15,6 @@ import msgspec
 from esb.admin.store.backup import Restored
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
-from esb.cli.dated_backups import dated_place, delete_oldest
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
@@ -18,6 +22,24 @@ from esb.clock import SystemClock
 from esb.engine.store.sqlite.locations import check_bus_keys, read_worker_count
 from esb.errors import StoreError
 from esb.features.workers.backup import restore_all
+
+_NAME: Final = re.compile(r"esb-\d{4}-\d\d-\d\dT\d{6}Z")
+
+
+def dated_place(folder: Path, now: float) -> Path:
+    """The place of a new backup in this folder. When the name is in use it gets the next second."""
+    places = (folder / f"esb-{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H%M%S}Z" for at in count(int(now)))
+    return next(place for place in places if not place.exists())
+
+
+def delete_oldest(newest: Path, keep: int) -> list[Path]:
+    """Deletes dated backups beside `newest` until `keep` are left, and returns them. Raises OSError."""
+    others = sorted(path for path in newest.parent.iterdir() if _NAME.fullmatch(path.name) and path != newest)
+    oldest = others[: max(0, len(others) - (keep - 1))]
+    for path in oldest:
+        # Renamed first, so that a half-deleted backup does not look complete.
+        shutil.rmtree(path.rename(path.with_name(f"{path.name}.part")))
+    return oldest
 
 
 @click.command(epilog="Example: esb backup nightly --keep 14")

@@ -20,7 +20,7 @@ from support.store_builders import accept, opened
 from support.waiting import block_until
 
 from esb.cli import audit
-from esb.cli.audit_syslog import format_syslog
+from esb.cli.audit import format_syslog
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.sqlite import migrations
 from esb.features.workers.other_stores import chain_retired_stores

@@ -2,7 +2,7 @@
 
 from support.plugin_context import FakeServices, make_context
 
-from esb.cli.log_fields import subject_fields
+from esb.cli.logging_setup import subject_fields
 
 
 def test_a_line_has_the_subject_the_component_and_the_fields_of_its_call(tmp_path, caplog):

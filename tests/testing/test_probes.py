@@ -14,12 +14,11 @@ import pytest
 from support.waiting import until
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.messages.run_test import InvalidStandIn, run_test
-from esb.admin.monitoring.accounting import check_accounting
+from esb.admin.messages.inject import InvalidStandIn, run_test
 from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.scheduled_probes import ProbeResult, ProbeResults, run_probes
-from esb.admin.monitoring.status import read_status
+from esb.admin.monitoring.status import check_accounting, read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.model import Retention

@@ -11,7 +11,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.dry_run.recorded_answers import replay_requests
 from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import restore_config
@@ -22,10 +21,13 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.row_use import MissedRow, noting_missed_rows
-from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
 from esb.engine.staged.aggregation_state import aggregate_alone
+from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.part_reader import PartReader
-from esb.engine.staged.resume import read_body, replan, stored_message
+from esb.engine.staged.request_protocol import StepRequests, UnknownReplies, WaitingMessage
+from esb.engine.staged.resume import decisions_of, message_at_stage, read_body, replan, step_index, stored_message
+from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, OpenMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.config_format import noting_differences_apart
@@ -34,11 +36,45 @@ from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import Answer
 from esb.plugin.watchdog import Watchdog
 
+_REQUESTS: Mapping[bool, StepRequests[Any]] = {False: ParallelRequests(), True: SequentialRequests()}
+"""The implementation for a step, by whether it sends its requests one after the other."""
+
 _trace = msgspec.msgpack.Decoder(DecisionLog).decode
 
 
 Codecs = Callable[[str, Mapping[str, Any]], Codec]
 """Returns a codec by its name and options."""
+
+
+class ReplayedRequests(Struct, frozen=True):
+    """The message after a step with requests, and all replies so far; or the targets whose reply is `unknown`."""
+
+    new: NewMessage | None = None
+    answers: Mapping[int, Mapping[str, Answer]] = {}
+    unknown: tuple[str, ...] = ()
+
+
+def replay_requests(
+    planner: Planner, row: OpenMessage, known: Mapping[bytes, Answer], json: Codec, listener: PlanListener | None
+) -> ReplayedRequests:
+    """Plans a message from a step with requests to the next staged step. `known` are recorded replies by the
+    fingerprint of their request: a configuration that sends other requests finds none."""
+    stop, data = step_index(row.stage), read_body(row)
+    message, decisions = stored_message(row, data), decisions_of(row)
+    body = NewBody(data=data, size=row.size, media=row.media)
+    place: dict[str, Any] = {} if row.part is None else {"parent": row.parent, "part": row.part, "last": row.last}
+    replies: dict[str, Answer] = {}
+    try:
+        message = message_at_stage(planner, row, data, json)
+        found = _REQUESTS[planner.route.steps[stop].serial].replay(WaitingMessage(planner, row, message, stop), known)
+        if isinstance(found, UnknownReplies):
+            return ReplayedRequests(unknown=found.targets)
+        if found is not None:
+            replies, message = found, planner.apply_answers(stop, message, found, decisions, listener)
+    except (PlanEnded, MessageError) as error:
+        return ReplayedRequests(planner.end_with_error(message, body, row.made, decisions, error, **place))
+    new = replace(planner.plan_after(message, body, row.made, stop, decisions, listener), **place)
+    return ReplayedRequests(new, {**row.answers, stop: replies})
 
 
 class ReplanResult(Struct, frozen=True):

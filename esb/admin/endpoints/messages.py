@@ -7,12 +7,11 @@ from typing import Final
 from esb.admin import request_types as requests
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.messages.inject import inject_message
+from esb.admin.messages.inject import inject_message, run_test
 from esb.admin.messages.message_names import list_names
 from esb.admin.messages.message_trace import explain_message, trace_message
 from esb.admin.messages.message_view import list_messages, list_waiting, show_message
 from esb.admin.messages.playground import explain_pasted
-from esb.admin.messages.run_test import run_test
 from esb.admin.messages.search import merge_searches, search_messages
 
 MESSAGES_ENDPOINTS: Final = (

@@ -9,14 +9,12 @@ from esb.admin import request_types as requests
 from esb.admin.api.merge_responses import MemberResponse
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.audit import list_records, verify_chains
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.part_activity import show_activity, show_last_answer
 from esb.admin.monitoring.recent_log import list_log_lines
-from esb.admin.monitoring.status import read_status
-from esb.admin.monitoring.summary import read_summary
+from esb.admin.monitoring.status import check_accounting, read_status, read_summary
 from esb.admin.monitoring.system_view import show_system
 from esb.admin.monitoring.traffic import read_graph, read_traffic
 

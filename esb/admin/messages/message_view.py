@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TypedDict, get_args
+from typing import NotRequired, TypedDict, get_args
 
 from esb.admin.access.redactor import Redactor
-from esb.admin.api.merge_rules import (
-    Identity,
-    Listed,
-    NewestFirst,
-    OldestFirst,
-)
+from esb.admin.api.merge_rules import Identity, Listed, NewestFirst, OldestFirst
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.messages.backlog import WaitingDelivery, WaitingList, WaitingMessage
 from esb.admin.messages.next_steps import journey_next_step
 from esb.admin.messages.search_terms import finds_any_spelling
-from esb.admin.messages.sent_view import SentJson, describe_sent
 from esb.admin.request_parsing import BadRequest, check_name, parse_limit, parse_only_routes, parse_time
 from esb.admin.request_types import MessageRequest, MessagesRequest, WaitingRequest
 from esb.admin.serializers import (
@@ -30,9 +24,62 @@ from esb.admin.serializers import (
     with_whole_size,
 )
 from esb.admin.store import message_queries
-from esb.engine.store.journeys import Journey, MessageRow
+from esb.admin.store_access import StoreAccess
+from esb.engine.delivery.sent_record import MAX_ANSWER_BYTES
+from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow
 from esb.engine.store.outbox import sent_records
-from esb.engine.store.records import MessageState
+from esb.engine.store.outbox.sent_records import StoredSent
+from esb.engine.store.records import MessageState, SentRecord
+from esb.engine.store.sqlite import body_table
+
+
+class SentJson(TypedDict):
+    at: str
+    address: str
+    headers: dict[str, str]
+    size: int | None
+    body: BodyJson | None
+    batch: str
+    status: int | None
+    answer: BodyJson | None
+
+
+class SentFields(TypedDict):
+    sent: SentJson | None
+    note: NotRequired[str]
+
+
+async def describe_sent(
+    access: StoreAccess, row: DeliveryRow, sent: StoredSent | None, redactor: Redactor, cut: int | None
+) -> SentFields:
+    """The fields `sent` and `note` of a delivery. `redactor` knows the hidden values of the message as it came in.
+    Body and answer are cut after `cut` characters."""
+    if sent is None:
+        return {"sent": None}
+    record = sent.record
+    place = None if record.size is None else await access.query(body_table.locate, sent.body_id)
+    body = None if place is None else await access.read_shown(*place, cut)
+    redactor = redactor.with_body(body).with_placeholders(record.values)
+    view: SentJson = {
+        "at": format_time(record.at),
+        "address": redactor.redact_text(record.address),
+        "headers": redactor.redact_fields(record.headers),
+        "size": record.size,
+        "body": with_whole_size(await redactor.redact_output(body, record.media, cut), record.size or 0),
+        "batch": record.batch,
+        "status": record.status,
+        "answer": _redact_answer(record, redactor, cut),
+    }
+    return {"sent": view, "note": redactor.redact_note(row.note)} if row.state == "delivered" else {"sent": view}
+
+
+def _redact_answer(record: SentRecord, redactor: Redactor, cut: int | None) -> BodyJson | None:
+    if not record.answer:
+        return None
+    text = redactor.redact_note(record.answer.decode("utf-8", "backslashreplace"))
+    is_cut = record.answer_size > MAX_ANSWER_BYTES or text[:cut] != text
+    view: BodyJson = {"text": text[:cut], "size": record.answer_size}
+    return {**view, "cut": True} if is_cut else view
 
 
 class MessageList(TypedDict):

@@ -1,4 +1,4 @@
-"""The endpoint for the status of a bus."""
+"""The endpoints for the status of a bus, for its far cheaper summary, and for its accounting."""
 
 from __future__ import annotations
 
@@ -6,11 +6,7 @@ import logging
 import shutil
 from typing import Annotated, NotRequired, TypedDict, cast
 
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    Latest,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.health import list_problems
@@ -20,10 +16,59 @@ from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_l
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson, format_time
-from esb.admin.store import dead_letter_queries
+from esb.admin.store import dead_letter_queries, route_figures
+from esb.config.sections.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
 from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, list_node_states
 from esb.hooks import call_hook, esb_status
+
+
+class BookJson(TypedDict):
+    book: Identity[str]
+    name: Identity[str]
+    came: int
+    closed: int
+    left: int
+    entries: dict[str, int]
+
+
+class Accounting(TypedDict):
+    balanced: bool
+    differences: list[str]
+    books: list[BookJson]
+
+
+async def check_accounting(control: ControlBus, request: NoParameters) -> Accounting:
+    """The accounting check: every figure is counted again."""
+    books = await control.query(accounting.check_accounting_now)
+    return {
+        "balanced": books.balanced,
+        "differences": list(books.differences),
+        "books": [
+            {
+                "book": item.book, "name": item.name, "came": item.came, "closed": item.closed, "left": item.left,
+                "entries": dict(item.entries),
+            }
+            for item in books.sums
+        ],
+    }  # fmt: skip
+
+
+class Summary(TypedDict):
+    """Things that several workers or nodes have are listed by name, because numbers are added up."""
+
+    named: dict[str, list[str]]
+    held: dict[str, int]
+
+
+async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
+    """The names of routes, targets, tables and open incidents, and the number of held items of each kind."""
+    config = control.config
+    names = sorted({use.name for use in find_table_uses(config)})
+    named = {"routes": list(config.routes), "targets": list(config.targets), "tables": names, "alerts": []}
+    for part in call_hook(esb_status):
+        named.update(await part.names(control))
+    return {"named": named, "held": await control.query(route_figures.count_by_queue)}
 
 
 class CanaryFigures(TypedDict):

@@ -1,25 +1,49 @@
-"""The endpoint for the processes of a bus: their stores, disks and plugins."""
+"""The endpoint for the processes of a bus: their stores, plugins and disks, with the samples for the forecast."""
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from importlib.metadata import version
+from pathlib import Path
 from typing import Final, TypedDict, cast
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
 from esb.admin.store import disk_usage
+from esb.clock import Clock
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.config.tools.plugin_usage import describe_plugin, find_plugin_usage
 from esb.engine.store.retention import default_space_bytes
+from esb.engine.store.store import Store
 from esb.plugin.registry import Registry
 
+FIRST_SAMPLE_S: Final = 600.0
+"""Delay after the start: the backlog of the senders comes in first, and is no trend."""
+SAMPLE_INTERVAL_S: Final = 3600.0
+
 _VERSION: Final = version("esb")
+
+
+class DiskSampler:
+    """A job of the maintenance."""
+
+    def __init__(self, store: Store, clock: Clock, folder: Path) -> None:
+        self._store = store
+        self._clock = clock
+        self._folder = folder
+        self._due = clock.now() + FIRST_SAMPLE_S
+
+    async def sample(self) -> None:
+        """Adds a sample to the history when one is due."""
+        now = self._clock.now()
+        if now >= self._due:
+            samples = await self._store.query(disk_usage.read_samples, self._folder, now)
+            await self._store.write(partial(disk_usage.save_samples, samples=samples))
+            self._due = now + SAMPLE_INTERVAL_S
 
 
 class StoreJson(TypedDict):

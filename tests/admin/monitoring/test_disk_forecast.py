@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from esb.admin.monitoring.disk_sampler import FIRST_SAMPLE_S, SAMPLE_INTERVAL_S, DiskSampler
+from esb.admin.monitoring.system_view import FIRST_SAMPLE_S, SAMPLE_INTERVAL_S, DiskSampler
 from esb.admin.store.disk_usage import DAY_S, DiskSample, forecast, read_forecast, read_samples, save_samples
 from esb.testing.harness import open_harness
 

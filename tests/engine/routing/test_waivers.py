@@ -11,8 +11,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import list_held, waive_rule
 from esb.admin.messages.message_trace import explain_message
 from esb.admin.messages.message_view import show_message
-from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.journal import list_actions
+from esb.admin.monitoring.status import check_accounting
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store_access import writable_access
 from esb.testing.harness import Harness, open_harness

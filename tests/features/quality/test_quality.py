@@ -11,7 +11,7 @@ import pytest
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import waive_rule
-from esb.admin.monitoring.accounting import check_accounting
+from esb.admin.monitoring.status import check_accounting
 from esb.admin.request_parsing import BadRequest
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock

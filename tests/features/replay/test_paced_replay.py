@@ -16,8 +16,8 @@ import pytest
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import discard_held, edit_held, list_held, release_held
-from esb.admin.monitoring.accounting import check_accounting
 from esb.admin.monitoring.journal import list_actions
+from esb.admin.monitoring.status import check_accounting
 from esb.admin.operation.pauses import pause
 from esb.admin.store import message_queries
 from esb.admin.store_access import writable_access
