@@ -61,10 +61,7 @@ GROUPS: Final = {
         "sources": ("sources", "Show the position and lag of sources, or reset a position"),
         "topics": ("topics", "List topics and their subscriptions"),
         "counters": ("features.counters.commands", "Show or set the counters of control numbers and other numbers"),
-        "acks": (
-            "features.counters.ack_commands",
-            "List interchanges that are refused or not acknowledged, or close them",
-        ),
+        "acks": ("features.counters.commands", "List interchanges that are refused or not acknowledged, or close them"),
         "compare": ("features.shadow.commands", "Compare the responses of an old and a new target"),
         "nodes": ("features.cluster.commands", "List the nodes of the group, or remove one"),
     },

@@ -18,7 +18,7 @@ from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.errors import StoreError
-from esb.features.shadow import shadow_answers
+from esb.features.shadow import queries
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness
 
@@ -86,9 +86,9 @@ async def test_a_message_that_crashes_a_codec_affects_no_other() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         await bus.send("odd", "?")
         await bus.send("orders", json.dumps({"id": 1}))
-        while not await bus.bus.store.query(shadow_answers.read_differences):
+        while not await bus.bus.store.query(queries.read_differences):
             await rounds(bus)
-        assert [item.n for item in await bus.bus.store.query(shadow_answers.read_differences)] == [1]
+        assert [item.n for item in await bus.bus.store.query(queries.read_differences)] == [1]
 
 
 async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(monkeypatch: pytest.MonkeyPatch) -> None:

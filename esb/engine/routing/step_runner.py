@@ -13,19 +13,19 @@ from msgspec import Struct
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.engine.routing.absence_watch import AbsenceWatch
-from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
+from esb.engine.routing.compiled_route import STAGED_KINDS, CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.content_router import RoutingDecision
 from esb.engine.routing.decimal_marks import NO_MARKS
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.masked_text import mask_for, masked_error
 from esb.engine.routing.route_reads import PointKey
-from esb.engine.routing.unnumbered import refuse_hidden_places
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
 from esb.expressions.key_template import KeyTemplate, former_text
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
 from esb.plugin.interfaces import Dropped, Parked, Version
+from esb.plugin.numbering import Numbering
 from esb.plugin.remote_steps import Answer, RemoteStep
 from esb.plugin.watchdog import name_if_slow
 
@@ -50,6 +50,36 @@ _SEVERITY_OUTCOMES: Mapping[str, OutcomeSpec] = {
 """The outcome of a finding by the severity that its contract declares. The outcomes below are ordered by severity."""
 _OUTCOME_ORDER = ("note", "quarantine", "dead", "reply")
 _ONLY_MESSAGES = frozenset({Message}).issuperset
+
+
+def refuse_hidden_places(step: CompiledStep, before: Message, result: Any, numberings: Mapping[str, Numbering]) -> None:
+    """Raises MessageError when the bytes before the step lack numbers, and no delivery could insert them after it. The
+    expressions of a step see the tree of a written body, and so cannot wrap its bytes."""
+    sees_bytes = before.tree is None or step.foreign or step.kind == "read" or step.members.stores_bodies
+    if not sees_bytes or step.inner or step.kind in STAGED_KINDS or type(result) not in (list, tuple):
+        return
+    numbering = numberings[before.media_type]
+    hidden = [after for after in result if type(after) is Message and not _keeps_places(before, after, numbering)]
+    if hidden and numbering.is_lacking(before.body):
+        hint = "get a number with enrich from a counter, and write it as the reference; acknowledge has counter = false"
+        text = f"{step.name}: the body has no control numbers yet, and this step hides their places; {hint}"
+        raise MessageError(text, code="M800", place=step.name)
+
+
+def _keeps_places(before: Message, after: Message, numbering: Numbering) -> bool:
+    if after.aside is not None:
+        return True
+    if type(after.body) is not bytes:
+        return after.codec is not None and after.codec.media_type == numbering.media_type
+    return after.media_type == before.media_type and (after.body is before.body or _has_places(after.body, numbering))
+
+
+def _has_places(body: bytes, numbering: Numbering) -> bool:
+    """Also true for an interchange in which the step has written numbers itself."""
+    try:
+        return numbering.is_lacking(body) or bool(numbering.awaited(body))
+    except MessageError:
+        return False
 
 
 def worst_outcome(error: MessageError, bad: OutcomeSpec) -> OutcomeSpec:

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.shadow.shadow_answers import save_answer
-    from esb.features.shadow.shadow_comparison import answer_to_compare
+    from esb.features.shadow.comparison import answer_to_compare
+    from esb.features.shadow.queries import save_answer
 
     setup.slots.keep_answer = answer_to_compare
     setup.slots.on_settled.append(save_answer)
@@ -26,7 +26,7 @@ def esb_slots(setup: Setup) -> None:
 
 @hook
 def esb_open(bus: Bus) -> None:
-    from esb.features.shadow.shadow_comparison import compare_stored
+    from esb.features.shadow.comparison import compare_stored
 
     bus.maintenance.add("the comparison of targets", partial(compare_stored, bus))
 

@@ -25,9 +25,9 @@ from esb.admin.request_types import (
 from esb.admin.serializers import Forgotten, format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.features.shadow import shadow_answers
-from esb.features.shadow.shadow_answers import EQUAL, NOT_COMPARED, Difference
-from esb.features.shadow.shadow_comparison import compared_targets
+from esb.features.shadow import queries
+from esb.features.shadow.comparison import compared_targets
+from esb.features.shadow.queries import EQUAL, NOT_COMPARED, Difference
 
 
 class ComparedRequest(Withholding, total=False):
@@ -59,7 +59,7 @@ async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Com
     selected = [check_name("target", request["target"], names)] if request.get("target") else names
     differences = {
         name: list(items)
-        for name, items in groupby(await control.query(shadow_answers.read_differences), lambda item: item.target)
+        for name, items in groupby(await control.query(queries.read_differences), lambda item: item.target)
     }
     redactor = masking_redactor(control.config, request)
     targets = [_target_json(name, differences.get(name, ()), redactor) for name in selected]
@@ -101,13 +101,13 @@ async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgot
 
 
 def _reset(transaction: Transaction, target: str, action: OperatorAction) -> None:
-    shadow_answers.reset_target(transaction, target)
+    queries.reset_target(transaction, target)
     log_action(transaction, action, f"target {target}")
 
 
 async def read_figures(control: ControlBus) -> dict[str, object]:
     """The number of equal and of differing responses of new targets; `esb compare` has the details."""
-    known = await control.query(shadow_answers.read_totals)
+    known = await control.query(queries.read_totals)
     compared: list[ComparisonCounts] = [
         {"name": name, "alike": counts["alike"], "differ": counts["differ"], "missed": counts["missed"]}
         for name in compared_targets(control.config)

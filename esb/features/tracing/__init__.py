@@ -32,8 +32,7 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
 
 @asynccontextmanager
 async def _fill_slots(slots: Slots, opening: AbstractAsyncContextManager[Tracer]) -> AsyncIterator[None]:
-    from esb.features.tracing.accept_spans import TracedAccept, TracedStages, trace_stage
-    from esb.features.tracing.attempt_spans import TracedGrouping
+    from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracedStages, trace_stage
 
     async with opening as tracer:
         slots.wrap_accept.append(partial(TracedAccept, tracer))

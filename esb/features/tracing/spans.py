@@ -1,19 +1,38 @@
-"""The interface to a tracing system. Trace contexts are W3C headers, so that they are stored with a message and reach
-other nodes with it."""
+"""The spans of a message: `accept` with `plan` and `commit` below it, its staged work, and each attempt to deliver.
+
+Trace contexts are W3C headers, so that they are stored with a message, and reach other nodes and the target with it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from typing import Final, Literal, Protocol
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Final, Literal, Protocol, TypeVar
 
+from msgspec.structs import replace
+
+from esb.config.policies.retry import classify
+from esb.engine.delivery.delivery_builder import NeedsAttention
+from esb.engine.delivery.grouping import Batch, Grouping
+from esb.engine.delivery.sender import Result
+from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
+from esb.engine.staged.resume import OWNED_FOLD
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import Acceptance, OpenMessage, StoredDelivery
+from esb.engine.store.stages import Stage
 from esb.errors import EsbError
+from esb.plugin.interfaces import Accepted, Incoming
 
 TRACE_HEADERS: Final[tuple[str, ...]] = ("traceparent", "tracestate")
 
 SpanKind = Literal["consumer", "internal", "producer"]
 Attributes = Mapping[str, str | int | bool]
 """Names of the configuration, ids, numbers and codes. Never a text that a sender or a target can influence."""
+
+T = TypeVar("T")
+Results = Sequence[Accepted | Exception]
+
+_SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
 
 
 class Span(Protocol):
@@ -51,3 +70,153 @@ def ending(span: Span) -> Iterator[Span]:
         span.end(error_type(error))
         raise
     span.end()
+
+
+class TracedGrouping:
+    """A grouping whose attempts are traced. Each delivery of a batch has a span in the trace of its own message, with a
+    link to the span of the first delivery, whose context the request carries."""
+
+    def __init__(self, grouping: Grouping, tracer: Tracer) -> None:
+        self._grouping = grouping
+        self._tracer = tracer
+        self.queue, self.sender = grouping.queue, grouping.sender
+        self.next, self.regroup = grouping.next, grouping.regroup
+        self.open, self.failed, self.close = grouping.open, grouping.failed, grouping.close
+
+    @property
+    def waiting(self) -> int:
+        return self._grouping.waiting
+
+    async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        first = self._start(batch.rows[0], None)
+        spans = [first, *(self._start(row, first) for row in batch.rows[1:])]
+        try:
+            results = await self._grouping.send(batch, task)
+        except BaseException as error:
+            for span, row in zip(spans, batch.rows, strict=True):
+                _end(span, row, error)
+            raise
+        for span, row, result in zip(spans, batch.rows, results, strict=True):
+            _end(span, row, result if isinstance(result, Exception) else None)
+        return results
+
+    def _start(self, row: StoredDelivery, link: Span | None) -> Span:
+        attributes: dict[str, str | int] = {
+            "esb.route": row.route,
+            "esb.target": row.target,
+            "messaging.message.id": row.uid,
+            "esb.delivery_id": row.id,
+            "esb.attempt": row.attempts + 1,
+        }
+        span = self._tracer.start(f"deliver {row.target}", "producer", row.headers, attributes, link)
+        row.trace_headers = span.headers
+        return span
+
+
+def _end(span: Span, row: StoredDelivery, error: BaseException | None) -> None:
+    if row.exchange is not None and row.exchange.status is not None:
+        span.add({"esb.status": row.exchange.status})
+    span.add({"esb.outcome": _outcome(error)})
+    span.end("" if error is None else error_type(error))
+
+
+def _outcome(error: BaseException | None) -> str:
+    if error is None:
+        return "delivered"
+    if isinstance(error, asyncio.CancelledError):
+        return "interrupted"
+    return "parked" if isinstance(error, NeedsAttention) else classify(error).kind
+
+
+class TracedAccept:
+    """Traces the messages of one source."""
+
+    def __init__(self, tracer: Tracer, accept: ClosableAccept, entrance: Entrance) -> None:
+        self._tracer = tracer
+        self._accept = accept
+        self._route, self._source = entrance.route, entrance.name
+
+    def close(self) -> None:
+        self._accept.close()
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        """Accepts a message in its span."""
+        span, traced = self._start(message)
+        with ending(span):
+            accepted = await self._accept(traced)
+            _add_result(span, accepted)
+            return accepted
+
+    async def many(self, messages: Sequence[Incoming], /) -> Results:
+        """Accepts messages together, each in a span of its own."""
+        started = [self._start(message) for message in messages]
+        try:
+            results = await self._accept.many([traced for _, traced in started])
+        except BaseException as error:
+            for span, _ in started:
+                span.end(error_type(error))
+            raise
+        for (span, _), result in zip(started, results, strict=True):
+            if isinstance(result, Exception):
+                span.end(error_type(result))
+            else:
+                _add_result(span, result)
+                span.end()
+        return results
+
+    async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
+        """Plans nothing ahead, so that no span includes the wait for the batch before."""
+        await earlier()
+        return await self.many(messages)
+
+    def _start(self, message: Incoming) -> tuple[Span, Incoming]:
+        """The span, and the message with its context in place of the sender's."""
+        headers = {name.lower(): value for name, value in message.headers.items()}
+        parent = {name: headers.pop(name) for name in TRACE_HEADERS if name in headers}
+        attributes = {"esb.route": self._route, "esb.source": self._source}
+        span = self._tracer.start(f"accept {self._route}", "consumer", parent, attributes)
+        return span, replace(message, headers={**headers, **span.headers})
+
+
+class TracedStages(AcceptStages):
+    """Gives each stage a span below that of `TracedAccept`."""
+
+    are_separate = True
+
+    def __init__(self, tracer: Tracer, route: str) -> None:
+        self._tracer = tracer
+        self._route = route
+
+    async def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Acceptance:
+        """Awaits the plan of a message. The span fails when the message needs attention."""
+        span = self._start_stage("plan", message)
+        try:
+            acceptance = await planning
+        except BaseException as error:
+            span.end(error_type(error))
+            raise
+        planned = acceptance.message
+        span.add({"esb.state": planned.state, "esb.deliveries": len(planned.deliveries)})
+        span.end(planned.state if planned.state in HELD_STATES else "")
+        return acceptance
+
+    async def stage(self, stage: str, message: Incoming, work: Awaitable[T]) -> T:
+        """Awaits another stage of accepting a message."""
+        with ending(self._start_stage(stage, message)):
+            return await work
+
+    def _start_stage(self, stage: str, message: Incoming) -> Span:
+        return self._tracer.start(f"{stage} {self._route}", "internal", message.headers, {"esb.route": self._route})
+
+
+@contextmanager
+def trace_stage(tracer: Tracer, block: AbstractContextManager[None], row: OpenMessage) -> Iterator[None]:
+    """Runs one step of the staged work on a message in a span."""
+    name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
+    attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
+    with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
+        yield
+
+
+def _add_result(span: Span, accepted: Accepted) -> None:
+    span.add({"messaging.message.id": accepted.id, "esb.duplicate": accepted.duplicate})

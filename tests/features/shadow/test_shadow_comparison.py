@@ -18,9 +18,9 @@ from esb.config.loader import load, load_with_problems
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.shadow import endpoints as comparing
-from esb.features.shadow import shadow_answers
-from esb.features.shadow.shadow_answers import Difference
-from esb.features.shadow.shadow_comparison import compare_stored
+from esb.features.shadow import queries
+from esb.features.shadow.comparison import compare_stored
+from esb.features.shadow.queries import Difference
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -69,7 +69,7 @@ async def count_differences(bus: Harness) -> dict[str, int]:
 
 
 async def found(bus: Harness) -> Sequence[Difference]:
-    return await bus.bus.store.query(shadow_answers.read_differences)
+    return await bus.bus.store.query(queries.read_differences)
 
 
 async def test_both_targets_are_asked_and_differences_are_grouped_by_field() -> None:
@@ -124,10 +124,10 @@ async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_wait
         state = await bus.bus.store.read(message_state, sent.id)
         assert state is not None
         assert (state.state, len(bus.targets["old"].received)) == ("dead", 3)
-        assert await bus.bus.store.query(shadow_answers.count_waiting) == {"erp": 1}
+        assert await bus.bus.store.query(queries.count_waiting) == {"erp": 1}
         await bus.apply_config(text.replace("compare = true", "compare = false"))
         await compare_stored(bus.bus)
-        assert await bus.bus.store.query(shadow_answers.count_waiting) == {}
+        assert await bus.bus.store.query(queries.count_waiting) == {}
 
 
 async def test_only_a_share_of_the_keys_is_compared_and_the_old_target_gets_all() -> None:
@@ -193,8 +193,8 @@ async def test_a_message_that_is_set_aside_later_is_not_sent_to_the_new_target()
 async def test_answers_that_wait_for_the_other_side_and_kinds_of_differences_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(shadow_answers, "MAX_WAITING_ANSWERS", 3)
-    monkeypatch.setattr(shadow_answers, "MAX_DIFFERENCES", 2)
+    monkeypatch.setattr(queries, "MAX_WAITING_ANSWERS", 3)
+    monkeypatch.setattr(queries, "MAX_DIFFERENCES", 2)
     async with open_harness(config_text()) as bus:
         await bus.bus.pauses.pause("target", "new", "not yet", by="test")
         await send(bus, *range(5))
@@ -229,5 +229,5 @@ async def test_the_request_of_a_step_is_compared_too_and_the_old_target_answers_
         await bus.send("r", '{"id": 1}')
         assert await count_differences(bus) == {"alike": 2, "total": 1}, "the second answer was remembered"
         assert [json.loads(body)["price"] for body in bus.targets["out"].bodies] == [{"total": 1}] * 2
-        assert await bus.bus.store.query(shadow_answers.count_waiting) == {}
+        assert await bus.bus.store.query(queries.count_waiting) == {}
         assert (await bus.bus.store.query(check_accounting_now)).balanced

@@ -10,8 +10,8 @@ from support.nodes import BEGIN, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-from esb.features.shadow import shadow_answers
-from esb.features.shadow.shadow_comparison import compare_stored
+from esb.features.shadow import queries
+from esb.features.shadow.comparison import compare_stored
 from esb.plugin.interfaces import Reply
 
 CONFIG = (
@@ -34,7 +34,7 @@ async def test_answers_of_any_nodes_are_compared_where_the_message_was_accepted(
 
         async def is_compared() -> bool:
             await compare_stored(one.bus)
-            return [(item.what, item.n) for item in await one.bus.store.query(shadow_answers.read_differences)] == [
+            return [(item.what, item.n) for item in await one.bus.store.query(queries.read_differences)] == [
                 ("total", 20)
             ]
 

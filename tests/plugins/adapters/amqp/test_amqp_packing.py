@@ -12,7 +12,7 @@ from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.properties import Properties
 
 from esb import Incoming
-from esb.engine.ingress.accepted_format import accepted_format
+from esb.engine.ingress.source_runner import accepted_format
 from esb.testing.harness import open_harness
 
 BODY = b'{"id":1}'

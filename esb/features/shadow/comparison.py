@@ -15,7 +15,7 @@ from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
 from esb.engine.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
-from esb.features.shadow import shadow_answers
+from esb.features.shadow import queries
 from esb.message.delivery_marks import PAIR_KEY
 from esb.message.diff import TreeReader, answer_reader, changed_values, describe_changes
 from esb.message.masking import Mask
@@ -55,19 +55,19 @@ def compared_targets(config: Config) -> list[str]:
 
 async def compare_stored(bus: Bus) -> None:
     """Compares all pairs that are complete, and removes answers of targets that are no longer compared."""
-    while found := await bus.store.query(shadow_answers.read_pairs, MAX_PAIRS):
+    while found := await bus.store.query(queries.read_pairs, MAX_PAIRS):
         differences = []
         read, mask = answer_reader(bus.services.codec), build_mask(bus.config, secrets=bus.services.secrets)
         for pair in found:
             old, new = (msgspec.msgpack.decode(side, type=DeliveryAnswer) for side in (pair.old, pair.new))
             differences.append((pair, *compare_answers(old, new, read, mask)))
             await asyncio.sleep(0)
-        await bus.store.write(partial(shadow_answers.count_differences, found=differences))
-    waiting = await bus.store.query(shadow_answers.count_waiting)
+        await bus.store.write(partial(queries.count_differences, found=differences))
+    waiting = await bus.store.query(queries.count_waiting)
     if removed := waiting.keys() - compared_targets(bus.config):
-        await bus.store.write(partial(shadow_answers.delete_waiting, targets=removed))
-    if any(number > shadow_answers.MAX_WAITING_ANSWERS for number in waiting.values()):
-        await bus.store.write(shadow_answers.trim_waiting)
+        await bus.store.write(partial(queries.delete_waiting, targets=removed))
+    if any(number > queries.MAX_WAITING_ANSWERS for number in waiting.values()):
+        await bus.store.write(queries.trim_waiting)
 
 
 def compare_answers(old: DeliveryAnswer, new: DeliveryAnswer, read: TreeReader, mask: Mask) -> tuple[str, str]:
@@ -77,13 +77,13 @@ def compare_answers(old: DeliveryAnswer, new: DeliveryAnswer, read: TreeReader, 
     if old.state != new.state:
         return f"{new.state}, was {old.state}", mask.text(new.reason or old.reason)
     if old.state != "delivered":
-        return shadow_answers.EQUAL, ""  # both rejected it
+        return queries.EQUAL, ""  # both rejected it
     kinds = [f"status {new.status}, was {old.status}"] if new.status != old.status else []
     if old.digest != new.digest:
         return ", ".join([*kinds, "a long body"]), ""
     places = list(_differing_places(old, new, read))
     if not kinds and not places:
-        return shadow_answers.EQUAL, ""
+        return queries.EQUAL, ""
     example = describe_changes(old.body, new.body, (old.media, new.media), read, mask) if places else ()
     return ", ".join([*kinds, *_summarise_places(places)]), "; ".join(example)
 
