@@ -29,8 +29,8 @@ from esb.engine.store.startup import count_crashes
 from esb.features.caller_limits.counts import CallerCounts
 from esb.features.cluster.store import broker_sent, cluster_keys
 from esb.features.cluster.store.cluster_keys import ClusterKey
-from esb.features.drafts import queries as drafts
-from esb.features.tables import table_history
+from esb.features.drafts import queries
+from esb.features.tables import history
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
@@ -107,7 +107,7 @@ def write_side_records(transaction: Transaction, name: str) -> None:
 
 def edit_table(transaction: Transaction, name: str) -> None:
     """Applies the draft of the last round, begins another one, and uses a new row."""
-    change = table_history.TableChange(
+    change = history.TableChange(
         id=str(int(name) - 1),
         name="lookup.plants",
         at=transaction.now,
@@ -116,10 +116,10 @@ def edit_table(transaction: Transaction, name: str) -> None:
         disk="a",
         authors=["ann"],
     )
-    table_history.save_change(transaction, change, table_history.pack_contents(b"a", b"b"))
-    drafts.save_draft(transaction, drafts.DraftRow(name, "table", 1, b"{}"), b"rows")
-    table_history.prune_uses(transaction)
-    table_history.add_uses(transaction, {("lookup.plants", name): 1})
+    history.save_change(transaction, change, history.pack_contents(b"a", b"b"))
+    queries.save_draft(transaction, queries.DraftRow(name, "table", 1, b"{}"), b"rows")
+    history.prune_uses(transaction)
+    history.add_uses(transaction, {("lookup.plants", name): 1})
 
 
 async def send_round(bus: Harness, name: str) -> None:
@@ -166,8 +166,8 @@ async def hold_and_erase(bus: Harness, name: str) -> None:
 async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_sent, "RETAINED_BUNDLES", 3)
     monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)
-    monkeypatch.setattr(table_history, "MAX_CHANGES", 5)
-    monkeypatch.setattr(table_history, "MAX_USED_ROWS", 5)
+    monkeypatch.setattr(history, "MAX_CHANGES", 5)
+    monkeypatch.setattr(history, "MAX_USED_ROWS", 5)
     registry = load_plugins()
     config = load(write_config(tmp_path, CONFIG, {}), registry)
     counts: list[dict[str, int]] = []

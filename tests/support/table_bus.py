@@ -17,7 +17,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli.run import _select_config
 from esb.config.locations import save_last_good
-from esb.features.tables.table_changes import restore_stored
+from esb.features.tables.changes import restore_stored
 from esb.features.tables.upkeep import check_tables
 from esb.testing.harness import Harness, open_config_harness, write_config
 

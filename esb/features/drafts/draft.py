@@ -12,7 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import DraftOutdated, NotFound
 from esb.admin.request_types import OnBehalf
 from esb.config.model import Config
-from esb.features.drafts import queries as drafts
+from esb.features.drafts import queries
 from esb.features.drafts.requests import DraftRequest
 
 
@@ -65,12 +65,12 @@ def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:
 
 async def read_all(control: ControlBus) -> list[Draft]:
     """All drafts without their texts."""
-    return [msgspec.json.decode(row.about, type=Draft) for row in await control.query(drafts.read_drafts, "config")]
+    return [msgspec.json.decode(row.about, type=Draft) for row in await control.query(queries.read_drafts, "config")]
 
 
 async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
     """Raises NotFound, also without the right to see it, and DraftOutdated when the request has another revision."""
-    found = await control.query(drafts.read_draft, "config", request["draft"])
+    found = await control.query(queries.read_draft, "config", request["draft"])
     draft = None if found is None else msgspec.json.decode(found[1], type=Draft)
     if draft is None or not may_see(control.config, draft, request):
         raise NotFound("there is no such draft; it may have been applied or discarded")
@@ -83,13 +83,13 @@ async def save_draft(control: ControlBus, draft: Draft) -> Draft:
     """Saves and returns the next revision. Raises DraftOutdated."""
     draft = replace(draft, revision=draft.revision + 1, at=control.current_time)
     about = msgspec.json.encode(replace(draft, base="", text="", written=""))
-    row = drafts.DraftRow(draft.id, "config", draft.revision, about)
-    if not await control.access.commit(partial(drafts.save_draft, draft=row, content=msgspec.json.encode(draft))):
+    row = queries.DraftRow(draft.id, "config", draft.revision, about)
+    if not await control.access.commit(partial(queries.save_draft, draft=row, content=msgspec.json.encode(draft))):
         raise DraftOutdated("the draft has changed in the meantime; look at it again")
     return draft
 
 
 async def delete_draft(control: ControlBus, draft: Draft) -> None:
     """Raises DraftOutdated."""
-    if not await control.access.commit(partial(drafts.delete_draft, id=draft.id, revision=draft.revision)):
+    if not await control.access.commit(partial(queries.delete_draft, id=draft.id, revision=draft.revision)):
         raise DraftOutdated("the draft has changed in the meantime; look at it again")

@@ -74,6 +74,6 @@ def esb_cli() -> CliPart:
 
 
 def _restore_stored(data_folder: Path) -> None:
-    from esb.features.tables.table_changes import restore_stored
+    from esb.features.tables.changes import restore_stored
 
     restore_stored(data_folder)

@@ -15,19 +15,20 @@ from esb.admin.request_types import OnBehalf
 from esb.config.stored_tables import version_of
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy
-from esb.features.drafts import queries as drafts
-from esb.features.tables import rights, table_history
+from esb.features.drafts import queries
+from esb.features.tables import history
+from esb.features.tables import rights
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.changes import TableConflict, apply_change, report_trouble
 from esb.features.tables.conflicts import describe_overtaken, find_blocking
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows, save_draft
 from esb.features.tables.exchange import MAX_OFFER_BYTES, exchange, make_offers
+from esb.features.tables.history import TableChange, pack_contents
 from esb.features.tables.requests import DraftAction, SubmitRequest
 from esb.features.tables.responses import Outcome
 from esb.features.tables.table import Table
-from esb.features.tables.table_changes import TableConflict, apply_change, report_trouble
-from esb.features.tables.table_history import TableChange, pack_contents
 from esb.features.tables.trial import open_version, running_replanner
 
 MAX_RECORDED_ROWS: Final = 50
@@ -107,7 +108,7 @@ async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
     async with control.require_bus().parts[ChangeState].files_lock:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
         (rights.require_responsible if table.read_only else rights.require_editor)(request, table)
-        await control.access.commit(lambda transaction: drafts.delete_draft(transaction, draft.id, draft.revision))
+        await control.access.commit(lambda transaction: queries.delete_draft(transaction, draft.id, draft.revision))
     await control.record_action(_action(request, "discard"), f"table {table.name}")
     return {**_outcome(request, table, draft), "state": "discarded", "draft": None}
 
@@ -139,7 +140,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     async with bus.parts[ChangeState].files_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
         _check_rights(table, draft)
-        last = max((item.at for item in await control.query(table_history.read_changes, table.name, 1)), default=0.0)
+        last = max((item.at for item in await control.query(history.read_changes, table.name, 1)), default=0.0)
         content, before = await read_rows(control, table, draft), running_replanner(bus)
         change, contents = await asyncio.to_thread(
             _build_change, table, draft, content, max(bus.clock.now(), last + 0.001)
@@ -155,7 +156,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
         warnings += [f"{name}: {text}" for text in response["warnings"]]
     warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.missing]
     warnings += await describe_overtaken(control, table.name)
-    if (await control.query(table_history.read_newest))[table.name].replaces:
+    if (await control.query(history.read_newest))[table.name].replaces:
         notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")
     return {
         "state": "applied",

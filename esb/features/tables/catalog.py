@@ -17,8 +17,8 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import TableUse, find_table_uses
 from esb.config.sections.unavailable import required_places, steps_before_delivery
 from esb.engine.bus import Bus
+from esb.features.tables.changes import read_definition
 from esb.features.tables.table import Table
-from esb.features.tables.table_changes import read_definition
 
 _LOOKUP_CALL: Final = re.compile(r"""lookup\((?:\s|\\[nt]?)*(?:["']([\w-]+))?""")
 _CATALOGS: Final[WeakKeyDictionary[Bus, tuple[Config, dict[str, Table]]]] = WeakKeyDictionary()

@@ -21,7 +21,7 @@ from esb.config.locations import rejection_reason
 from esb.config.model import Config
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
-from esb.features.tables import tables_output as output
+from esb.features.tables import output
 
 _REASON_HELP: Final = "The reason; stored with your name."
 _reason_option = click.option("--why", "--reason", "reason", help=_REASON_HELP)

@@ -10,11 +10,11 @@ from esb.admin.control_bus import ControlBus
 from esb.config.stored_tables import version_of
 from esb.errors import DecodeError
 from esb.features.tables.catalog import read_catalog
+from esb.features.tables.changes import TableConflict, read_disk
 from esb.features.tables.differences import align_rows, compare_rows, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, read_drafts, read_rows
 from esb.features.tables.responses import ConflictJson
 from esb.features.tables.table import Cells, Row, Table
-from esb.features.tables.table_changes import TableConflict, read_disk
 
 MAX_SHOWN: Final = 200
 

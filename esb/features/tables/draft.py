@@ -17,11 +17,11 @@ from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.features.drafts import queries as drafts
+from esb.features.drafts import queries
+from esb.features.tables.changes import TableConflict
 from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState
 from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
-from esb.features.tables.table_changes import TableConflict
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
 
@@ -81,7 +81,7 @@ _LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKe
 
 
 async def read_drafts(control: ControlBus) -> list[Draft]:
-    return [msgspec.msgpack.decode(row.about, type=Draft) for row in await control.query(drafts.read_drafts, "table")]
+    return [msgspec.msgpack.decode(row.about, type=Draft) for row in await control.query(queries.read_drafts, "table")]
 
 
 async def open_draft(
@@ -101,7 +101,7 @@ async def read_rows(control: ControlBus, table: Table, draft: Draft) -> DraftRow
     """The rows of a draft in the table's present columns. Raises TableConflict."""
     if (known := _LAST_READ.get(table)) is not None and known[:2] == (draft.id, draft.revision):
         return known[2]
-    found = await control.query(drafts.read_draft, "table", draft.id)
+    found = await control.query(queries.read_draft, "table", draft.id)
     if found is None or found[0].revision != draft.revision:
         raise TableConflict(_OUTDATED)
     rows = await asyncio.to_thread(_decode_rows, found[1], table.columns)
@@ -126,11 +126,11 @@ async def save_draft(
 ) -> Draft:
     """Saves the next revision, and writes the action to the journal. Raises TableConflict."""
     draft = replace(draft, revision=draft.revision + 1)
-    row = drafts.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
+    row = queries.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
     content = None if rows is None else await asyncio.to_thread(msgspec.msgpack.encode, rows)
 
     def save(transaction: Transaction) -> bool:
-        is_saved = drafts.save_draft(transaction, row, content)
+        is_saved = queries.save_draft(transaction, row, content)
         if is_saved and action is not None:
             log_action(transaction, action, f"table {draft.table}")
         return is_saved

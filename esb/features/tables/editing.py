@@ -15,8 +15,9 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.admin.request_types import OnBehalf
 from esb.config.stored_tables import version_of
-from esb.features.tables import table_history
+from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.changes import TableConflict, read_disk
 from esb.features.tables.conflicts import read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
@@ -26,7 +27,6 @@ from esb.features.tables.requests import ChangeRequest, EditRequest, MergeReques
 from esb.features.tables.responses import Edited
 from esb.features.tables.rights import actor_of, open_table, require_editor
 from esb.features.tables.table import Cells, Table
-from esb.features.tables.table_changes import TableConflict, read_disk
 
 MAX_DRAFTS: Final = 20
 MAX_ROWS: Final = 200_000
@@ -107,10 +107,10 @@ async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
 
 async def read_contents(control: ControlBus, table: Table, change: str) -> tuple[bytes, bytes]:
     """The file before and after a change. Raises NotFound."""
-    contents = await control.query(table_history.read_content, table.name, change)
+    contents = await control.query(history.read_content, table.name, change)
     if contents is None:
         raise NotFound(f"{table.name} has no change {change!r:.40}, or its rows are no longer stored")
-    return await asyncio.to_thread(table_history.unpack_contents, contents)
+    return await asyncio.to_thread(history.unpack_contents, contents)
 
 
 async def undo_change(control: ControlBus, request: ChangeRequest) -> Edited:

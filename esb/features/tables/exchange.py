@@ -18,12 +18,12 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
-from esb.features.tables import table_history
+from esb.features.tables import history
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.catalog import read_catalog
+from esb.features.tables.changes import TableConflict, apply_change, report_trouble
+from esb.features.tables.history import TableChange
 from esb.features.tables.requests import ExchangeRequest
-from esb.features.tables.table_changes import TableConflict, apply_change, report_trouble
-from esb.features.tables.table_history import TableChange
 from esb.features.tables.trial import running_replanner
 
 MAX_OFFER_BYTES: Final = 5_000_000
@@ -49,10 +49,10 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
     """The changes after these times, as far as they fit into one request."""
     offers, room = list[str](), MAX_OFFER_BYTES
     for name, after in known.items():
-        changes = await control.query(table_history.read_changes, name, table_history.MAX_CONTENTS, after)
+        changes = await control.query(history.read_changes, name, history.MAX_CONTENTS, after)
         contents: list[bytes] = []
         for change in changes:
-            content = await control.query(table_history.read_content, name, change.id)
+            content = await control.query(history.read_content, name, change.id)
             if content is None or (len(content) > room and (offers or contents)):
                 break
             contents.append(content)
@@ -66,7 +66,7 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
 
 async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
     """Sends offers to all other members, and adopts the changes that they have and this store lacks."""
-    newest = {name: repr(change.at) for name, change in (await control.query(table_history.read_newest)).items()}
+    newest = {name: repr(change.at) for name, change in (await control.query(history.read_newest)).items()}
     replies = await Members(control).ask(
         find_endpoint("POST", "/tables/exchange"), {"newest": newest, "offers": offers}
     )
@@ -78,7 +78,7 @@ async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
 async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exchanged:
     """Adopts the offered changes, and responds with those that the sender lacks."""
     try:
-        known = {name: float(request["newest"].get(name, 0)) for name in await control.query(table_history.read_newest)}
+        known = {name: float(request["newest"].get(name, 0)) for name in await control.query(history.read_newest)}
         return {**await _adopt_all(control, request["offers"]), "offers": await make_offers(control, known)}
     except (ValueError, msgspec.DecodeError):
         raise BadRequest("this is no request of a worker or node") from None
@@ -106,7 +106,7 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
 async def _adopt(control: ControlBus, offer: Offer) -> bool:
     """Of two changes that did not know of each other the later one counts; the status then names the other one."""
     bus, newest, trouble = control.require_bus(), offer.changes[0], ""
-    own = await control.query(table_history.read_changes, newest.name)
+    own = await control.query(history.read_changes, newest.name)
     if own and own[0].at >= newest.at:
         return False
     table = (await read_catalog(control)).get(newest.name) if offer.is_running else None
@@ -124,7 +124,7 @@ async def _adopt(control: ControlBus, offer: Offer) -> bool:
         if change.id not in saved:
             content = offer.contents[at] if at < len(offer.contents) else None
             await bus.store.write(
-                partial(table_history.save_change, change=replace(change, replaces=[]), content=content)
+                partial(history.save_change, change=replace(change, replaces=[]), content=content)
             )
     report_trouble(bus, newest.name, trouble)
     return table is not None

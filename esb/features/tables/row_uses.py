@@ -10,7 +10,7 @@ from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
 from esb.errors import EsbError
-from esb.features.tables import table_history
+from esb.features.tables import history
 
 KEY_SEPARATOR: Final = "\x1f"
 PRUNE_AFTER_ROWS: Final = 100_000
@@ -44,9 +44,9 @@ class UseRecorder:
             return
         try:
             if self._since_pruning >= PRUNE_AFTER_ROWS:
-                await self._store.write(table_history.prune_uses)
+                await self._store.write(history.prune_uses)
                 self._since_pruning = 0
-            await self._store.write(partial(table_history.add_uses, uses=uses))
+            await self._store.write(partial(history.add_uses, uses=uses))
             self._since_pruning += len(uses)
         except EsbError:
             self._unsaved.update(uses)

@@ -13,8 +13,8 @@ from esb.admin.dry_run.replan import Replanner, open_replanner
 from esb.engine.bus import Bus
 from esb.errors import Problem
 from esb.features.tables.catalog import with_feeding_routes
+from esb.features.tables.changes import load_changed
 from esb.features.tables.table import Table
-from esb.features.tables.table_changes import load_changed
 
 
 def running_replanner(bus: Bus) -> Replanner:

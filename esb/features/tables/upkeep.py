@@ -16,11 +16,11 @@ from esb.errors import EsbError, Refusal, describe
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.applying import apply_draft
 from esb.features.tables.catalog import read_catalog
+from esb.features.tables.changes import check_stored, recover, report_trouble
 from esb.features.tables.conflicts import describe_overtaken
 from esb.features.tables.draft import Draft, read_drafts, save_draft
 from esb.features.tables.editing import read_contents
 from esb.features.tables.exchange import exchange
-from esb.features.tables.table_changes import check_stored, recover, report_trouble
 from esb.features.tables.trial import open_version
 
 log = logging.getLogger("esb.config")

@@ -20,7 +20,8 @@ from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
 from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
-from esb.features.tables import rights, table_history
+from esb.features.tables import history
+from esb.features.tables import rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.differences import changed_cells
@@ -67,7 +68,7 @@ class RowUses(TypedDict):
 
 
 async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequence[Table]) -> list[TableJson]:
-    drafts, newest = await read_drafts(control), await control.query(table_history.read_newest)
+    drafts, newest = await read_drafts(control), await control.query(history.read_newest)
     stored = {(name, change.after): change.replaces for name, change in newest.items() if change.replaces}
     return [
         {
@@ -149,7 +150,7 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
 async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
     """The uses of rows in this store."""
     await control.require_bus().parts[UseRecorder].save()
-    uses = await control.query(table_history.read_uses, request["table"], request["keys"])
+    uses = await control.query(history.read_uses, request["table"], request["keys"])
     return {"uses": {key: {"used": count, "last": format_time(last)} for key, (count, last) in uses.items()}}
 
 
@@ -171,12 +172,12 @@ async def download_table(control: ControlBus, request: DownloadRequest) -> Downl
 async def show_history(control: ControlBus, request: HistoryRequest) -> TableHistory:
     """The changes of a table, the newest first."""
     table = await rights.open_table(control, request, request["table"])
-    history: list[TableChangeJson] = []
-    for at, item in enumerate(await control.query(table_history.read_changes, table.name, parse_limit(request, 50))):
+    entries: list[TableChangeJson] = []
+    for at, item in enumerate(await control.query(history.read_changes, table.name, parse_limit(request, 50))):
         counts, columns, changes = msgspec.json.decode(item.summary)
-        history.append({
+        entries.append({
             "id": item.id, "at": format_time(item.at), "authors": item.authors, "approver": item.approver,
             "reason": item.reason, "undoes": item.undoes, "counts": counts, "columns": columns, "changes": changes,
-            "can_undo": at < table_history.MAX_CONTENTS and columns == table.columns,
+            "can_undo": at < history.MAX_CONTENTS and columns == table.columns,
         })  # fmt: skip
-    return {"table": (await describe_tables(control, request, [table]))[0], "history": history}
+    return {"table": (await describe_tables(control, request, [table]))[0], "history": entries}

@@ -12,21 +12,21 @@ from esb.admin.changes import applying as config_versions
 from esb.admin.dry_run.impact import impact_on
 from esb.config.locations import differs_from_disk
 from esb.engine.store.journal_chain import OperatorAction
-from esb.features.tables import table_changes
+from esb.features.tables import changes
 
 CHANGED = PLANTS.replace(b"Bonn", b"Ulm")
 
 
 def make_read_only(monkeypatch):
     """Modes of files do not hold for root."""
-    write = table_changes.write_whole
+    write = changes.write_whole
 
     def refuse(path, content):
         if path.parent.name == "lookups":
             raise OSError(errno.EROFS, "Read-only file system")
         write(path, content)
 
-    monkeypatch.setattr(table_changes, "write_whole", refuse)
+    monkeypatch.setattr(changes, "write_whole", refuse)
 
 
 @pytest.mark.slow
@@ -67,7 +67,7 @@ async def test_a_kill_at_each_step_leaves_the_old_or_the_new_table_everywhere(tm
     for folder in copies:
         async with open_table_bus(folder) as tables:
             is_new, history = tables.plant() == "Ulm", await tables.get("/history", table="plants")
-            assert table_changes.read_disk(tables.bus.config, "plants.csv") == (CHANGED if is_new else PLANTS)
+            assert changes.read_disk(tables.bus.config, "plants.csv") == (CHANGED if is_new else PLANTS)
             assert (len(history["history"]), len(history["table"]["drafts"])) == (is_new, not is_new)
             assert tables.bus.config.defaults.owner == "ops"
             found.append(is_new)

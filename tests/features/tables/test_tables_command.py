@@ -14,7 +14,7 @@ from support.page_bus import open_page_bus
 from support.table_shop import FILES, PARTNERS, shop_config, write_tables
 
 from esb.config.durable_write import write_whole
-from esb.features.tables import table_changes
+from esb.features.tables import changes
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +98,7 @@ async def test_export_writes_a_change_of_a_read_only_folder_and_overwrites_no_ot
         run(bus, "export")
         assert file.read_text() == changed
 
-    monkeypatch.setattr(table_changes, "write_whole", write_outside_lookups)
+    monkeypatch.setattr(changes, "write_whole", write_outside_lookups)
     config = shop_config().partition("\n[user.")[0].replace('["edith"]', "[]")
     config = config.replace('["anna"]', "[]").replace('["edith", "emil"]', "[]")
     async with open_page_bus(tmp_path, config, FILES) as running:

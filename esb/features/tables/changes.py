@@ -48,8 +48,8 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, Problem, StoreError
 from esb.features.canary.control import stay_undone
 from esb.features.canary.slot import CanarySlot
-from esb.features.tables import table_history
-from esb.features.tables.table_history import TableChange, unpack_contents
+from esb.features.tables import history
+from esb.features.tables.history import TableChange, unpack_contents
 
 MAX_SNAPSHOTS: Final = 10
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
@@ -135,7 +135,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     if config is not running and bus.parts[CanarySlot].is_running:
         raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
-    await bus.store.write(partial(table_history.save_change, change=change, content=contents, pending=True))
+    await bus.store.write(partial(history.save_change, change=change, content=contents, pending=True))
     try:
         change = replace(change, replaces=await asyncio.to_thread(write_table, config, change, contents))
     except OSError as error:
@@ -149,7 +149,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     action = OperatorAction(what=TABLE_CHANGE, actor=", ".join(change.authors), why=why)
 
     def record(transaction: Transaction) -> None:
-        table_history.save_change(transaction, change, contents)
+        history.save_change(transaction, change, contents)
         if config is not running:
             config_history.save_change(transaction, plan, action, moved)
 
@@ -206,28 +206,28 @@ async def recover(bus: Bus) -> list[TableChange]:
     """Completes or drops the changes that were interrupted, and returns the completed ones. The caller holds
     `files_lock`."""
     completed = []
-    for change in await bus.store.query(table_history.read_pending):
-        contents = await bus.store.query(table_history.read_content, change.name, change.id)
+    for change in await bus.store.query(history.read_pending):
+        contents = await bus.store.query(history.read_content, change.name, change.id)
         if contents and version_of(await asyncio.to_thread(read_disk, bus.config, change.name)) == change.after:
             await apply_change(bus, change, contents)
             completed.append(change)
         else:
-            await bus.store.write(partial(table_history.delete_pending, id=change.id))
+            await bus.store.write(partial(history.delete_pending, id=change.id))
     return completed
 
 
 async def check_stored(bus: Bus) -> None:
     """Forgets a stored table once its file has the same content, and reports one that another file has displaced. The
     caller holds `files_lock`."""
-    for name, change in (await bus.store.query(table_history.read_newest)).items():
+    for name, change in (await bus.store.query(history.read_newest)).items():
         path, trouble = bus.config.folder / LOOKUPS_FOLDER / name, ""
         if change.replaces and path.is_file():
             version = version_of(await asyncio.to_thread(path.read_bytes))
             if version == change.after:
                 await asyncio.to_thread(_forget_stored, bus.cluster.workers.folder, change)
-                contents = await bus.store.query(table_history.read_content, name, change.id)
+                contents = await bus.store.query(history.read_content, name, change.id)
                 exported = replace(change, replaces=[])
-                await bus.store.write(partial(table_history.save_change, change=exported, content=contents))
+                await bus.store.write(partial(history.save_change, change=exported, content=contents))
             elif version not in change.replaces:
                 trouble = f"{name} was replaced on disk before its last change was exported: see the table's history"
         report_trouble(bus, f"file.{name}", trouble)
@@ -249,9 +249,9 @@ def restore_stored(data: Path) -> None:
 
 def _restore_from(store: Path, data: Path) -> None:
     with open_reader(store) as reader:
-        for name, change in reader.query(table_history.read_newest).items():
+        for name, change in reader.query(history.read_newest).items():
             path = stored_path(data, name)
-            if change.replaces and (contents := reader.query(table_history.read_content, name, change.id)):
+            if change.replaces and (contents := reader.query(history.read_content, name, change.id)):
                 path.parent.mkdir(exist_ok=True)
                 write_whole(path, msgspec.msgpack.encode(StoredTable(change.replaces, unpack_contents(contents)[1])))
 
