@@ -6,13 +6,8 @@ from typing import Final
 
 from aiohttp import web
 
-from esb.features.page.page_part import (
-    Count,
-    MenuEntry,
-    Page,
-    PagePart,
-)
-from esb.features.page.visit import Visit
+from esb.features.page.page_part import Page, PagePart
+from esb.features.page.visit import Count, MenuEntry, Visit
 
 
 async def list_alerts(visit: Visit) -> web.Response:

@@ -9,14 +9,9 @@ from aiohttp import web
 
 from esb.admin.request_parsing import NotFound
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
-from esb.features.page.page_part import (
-    Count,
-    MenuEntry,
-    Page,
-    PagePart,
-)
+from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Visit
 from esb.features.page.waiting_update import after_change
 
 HOME: Final = "/ui/drafts"

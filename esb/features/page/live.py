@@ -20,7 +20,7 @@ from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
 from esb.errors import EsbError
 from esb.features.page.completion import show_complete
-from esb.features.page.page_part import Page
+from esb.features.page.page_part import Page, list_menu_entries
 from esb.features.page.visit import Refused, Visit
 
 MIN_ROUND_S: Final = 2.0
@@ -116,7 +116,7 @@ class LivePages:
 
     async def _render(self, page: Page, request: web.Request) -> Event:
         try:
-            response = await show_complete(page.view, Visit(self._site, request, {}, is_live=True))
+            response = await show_complete(page.view, Visit(self._site, request, list_menu_entries(), {}, is_live=True))
             return Event("page", response.text or "")
         except (Refused, EsbError) as error:
             return Event("stale", str(error).encode("utf-8", "backslashreplace").decode())

@@ -6,18 +6,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from typing import Any, Literal, get_args
 
 from aiohttp import web
 from msgspec import Struct
 
+from esb.features.page.visit import MenuEntry, MenuGroup, Section, Visit
 from esb.hooks import call_hook, esb_pages
 
-if TYPE_CHECKING:
-    from esb.features.page.visit import Visit
-
-View = Callable[["Visit"], Awaitable[web.Response]]
-MenuGroup = Literal["", "Held", "Change", "Bus"]
+View = Callable[[Visit], Awaitable[web.Response]]
 
 
 class Page(Struct, frozen=True):
@@ -27,38 +24,6 @@ class Page(Struct, frozen=True):
     path: str
     view: View
     is_live: bool = False
-
-
-class Count(Struct, frozen=True):
-    """The number beside an entry of the menu. Without `read` it is the one with this name in `/summary`."""
-
-    name: str
-    tone: Literal["", "attention", "failing"] = ""
-    read: Callable[[Visit], Awaitable[int]] | None = None
-
-
-class MenuEntry(Struct, frozen=True):
-    """A link in the menu, with an icon of `icons.html`. The entries of a group are sorted by `rank`."""
-
-    text: str
-    address: str
-    icon: str
-    group: MenuGroup = ""
-    rank: int = 50
-    count: Count | None = None
-    endpoint: tuple[str, str] | None = None
-    """The entry is hidden from a person who may not call this method and path."""
-    is_for_editors: bool = False
-    """A person who sees no route gets the entry too."""
-
-
-class Section(Struct, frozen=True):
-    """A rendered template that another one shows, made by `Visit.render_section`."""
-
-    html: str
-
-    def __html__(self) -> str:
-        return self.html
 
 
 class PagePart(Struct, frozen=True, kw_only=True):

@@ -7,12 +7,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.features.page.page_part import (
-    Section,
-    list_parts,
-)
+from esb.features.page.page_part import list_parts
 from esb.features.page.parts import pause_part, read_part, resume_part
-from esb.features.page.visit import Visit
+from esb.features.page.visit import Section, Visit
 
 RECENT_MESSAGES: Final = 10
 

@@ -33,14 +33,9 @@ from esb.features.page import (
 )
 from esb.features.page.completion import show_complete
 from esb.features.page.live import LivePages
-from esb.features.page.page_part import (
-    Count,
-    MenuEntry,
-    Page,
-    list_pages,
-)
+from esb.features.page.page_part import Page, list_menu_entries, list_pages
 from esb.features.page.rendering import STATIC_PATH, read_static_files, render
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Visit
 
 PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
@@ -121,7 +116,8 @@ def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, Notice]
             raise web.HTTPForbidden
         if page.is_live and request.headers.get("Accept") == "text/event-stream":
             return await live.stream(page, request)
-        return await show_complete(partial(_respond, page), Visit(site, request, notices, is_live=page.is_live))
+        visit = Visit(site, request, list_menu_entries(), notices, is_live=page.is_live)
+        return await show_complete(partial(_respond, page), visit)
 
     return handle
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from aiohttp import web
@@ -16,11 +16,11 @@ from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
-from esb.features.page.page_part import MenuEntry, Section, list_menu_entries
 from esb.features.page.rendering import render
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
+MenuGroup = Literal["", "Held", "Change", "Bus"]
 
 
 class Refused(Exception):
@@ -45,8 +45,17 @@ class Notice(Struct, frozen=True):
 class Visit:
     """The request of a browser, as a page sees it. `notices` wait for the browsers at this admin address."""
 
-    def __init__(self, site: Site, request: web.Request, notices: dict[str, Notice], *, is_live: bool = False) -> None:
+    def __init__(
+        self,
+        site: Site,
+        request: web.Request,
+        menu: Sequence[MenuEntry],
+        notices: dict[str, Notice],
+        *,
+        is_live: bool = False,
+    ) -> None:
         self.site = site
+        self._menu = menu
         self._notices = notices
         self.request = request
         self.principal = principal_of(request)
@@ -93,7 +102,7 @@ class Visit:
     def list_menu(self) -> dict[str, list[MenuEntry]]:
         """The entries of the menu for this person, by group. The short menu of an editor has no groups."""
         sees_routes, menu = self.principal.sees_routes, dict[str, list[MenuEntry]]()
-        for entry in list_menu_entries():
+        for entry in self._menu:
             if (sees_routes or entry.is_for_editors) and not (entry.endpoint and self.refusal(*entry.endpoint)):
                 menu.setdefault(entry.group if sees_routes else "", []).append(entry)
         return menu
@@ -133,3 +142,35 @@ class Visit:
             notices[token] = notice
             response.set_cookie(NOTICE_COOKIE, token, max_age=60, httponly=True, samesite="Strict")
         return response
+
+
+class Count(Struct, frozen=True):
+    """The number beside an entry of the menu. Without `read` it is the one with this name in `/summary`."""
+
+    name: str
+    tone: Literal["", "attention", "failing"] = ""
+    read: Callable[[Visit], Awaitable[int]] | None = None
+
+
+class MenuEntry(Struct, frozen=True):
+    """A link in the menu, with an icon of `icons.html`. The entries of a group are sorted by `rank`."""
+
+    text: str
+    address: str
+    icon: str
+    group: MenuGroup = ""
+    rank: int = 50
+    count: Count | None = None
+    endpoint: tuple[str, str] | None = None
+    """The entry is hidden from a person who may not call this method and path."""
+    is_for_editors: bool = False
+    """A person who sees no route gets the entry too."""
+
+
+class Section(Struct, frozen=True):
+    """A rendered template that another one shows, made by `Visit.render_section`."""
+
+    html: str
+
+    def __html__(self) -> str:
+        return self.html

@@ -9,14 +9,9 @@ from typing import Final
 from aiohttp import web
 
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
-from esb.features.page.page_part import (
-    MenuEntry,
-    Page,
-    PagePart,
-    Section,
-)
+from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import command, url
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import MenuEntry, Notice, Refused, Section, Visit
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay.trials import DEFAULT_WAIT, list_repeatable
 

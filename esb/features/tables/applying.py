@@ -16,8 +16,7 @@ from esb.config.stored_tables import version_of
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy
 from esb.features.drafts import queries
-from esb.features.tables import history
-from esb.features.tables import rights
+from esb.features.tables import history, rights
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict, apply_change, report_trouble

@@ -123,8 +123,6 @@ async def _adopt(control: ControlBus, offer: Offer) -> bool:
     for at, change in enumerate(offer.changes):
         if change.id not in saved:
             content = offer.contents[at] if at < len(offer.contents) else None
-            await bus.store.write(
-                partial(history.save_change, change=replace(change, replaces=[]), content=content)
-            )
+            await bus.store.write(partial(history.save_change, change=replace(change, replaces=[]), content=content))
     report_trouble(bus, newest.name, trouble)
     return table is not None

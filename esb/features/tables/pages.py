@@ -11,14 +11,9 @@ from aiohttp import web
 
 from esb.config.sections.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
-from esb.features.page.page_part import (
-    Count,
-    MenuEntry,
-    Page,
-    Section,
-)
+from esb.features.page.page_part import Page
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Section, Visit
 
 ROWS_OF_PAGE: Final = 50
 CHANGES_OF_PAGE: Final = 20

@@ -20,8 +20,7 @@ from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
 from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
-from esb.features.tables import history
-from esb.features.tables import rights
+from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.differences import changed_cells
