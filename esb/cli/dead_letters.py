@@ -18,6 +18,7 @@ from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import (
+    _describe_none,
     change_fields,
     read_dead_letters,
     require_selection,
@@ -180,12 +181,6 @@ def waive_command(kind: str) -> click.Command:
         print_next(response)
 
     return waived
-
-
-def _describe_none(kind: str, names: Sequence[str] | None) -> str:
-    """The message for an empty selection; for a single id with the command that shows its outcome."""
-    result = f"no selected item is {STATE_OF_KIND[kind]}"
-    return f"{result}: esb messages show {names[0]}" if names and len(names) == 1 else result
 
 
 def _print_contacts(items: Sequence[Any], *, err: bool = False) -> None:

@@ -9,8 +9,8 @@ from typing import Any
 import click
 
 from esb.cli.client import call_api
-from esb.cli.dead_letters import _describe_none
 from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
 
 _SELECTION_OPTIONS = (
@@ -88,8 +88,15 @@ def read_dead_letters(
 
 
 def run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
+    """Posts an action and prints its count. Ends with 1 when the named items were not found."""
     response = call_api(file, "POST", path, request)
     print_response(response, as_json, lambda result: print_line(f"{result[word]} {word}"))
     if not response[word] and (request.get("ids") or request.get("group")):
         raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
     print_next(response)
+
+
+def _describe_none(kind: str, names: Sequence[str] | None) -> str:
+    """The message for an empty selection; for a single id with the command that shows its outcome."""
+    result = f"no selected item is {STATE_OF_KIND[kind]}"
+    return f"{result}: esb messages show {names[0]}" if names and len(names) == 1 else result
