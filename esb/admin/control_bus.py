@@ -92,7 +92,7 @@ class ControlBus:
         name = node or self.access.node
         if self.bus is None:
             return name
-        return self.bus.cluster.membership.member_list.name_of(name)
+        return self.bus.cluster.membership.name_of(name)
 
     async def record_action(self, action: OperatorAction, object: str) -> None:
         """Writes the action of an operator to the journal."""

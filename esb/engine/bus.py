@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from esb.clock import Clock, SystemClock
@@ -21,7 +21,7 @@ from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
 from esb.config.sections.topics import retention_by_name
 from esb.config.store_key import store_cipher
-from esb.engine.cluster import Cluster
+from esb.engine.cluster import ClusterContext, Workers
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
@@ -44,19 +44,17 @@ from esb.engine.slots import Setup, Slots
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.staged.topic_subscriptions import Subscriptions
+from esb.engine.standalone import SingleWorker, make_cluster
 from esb.engine.store.config_changes import read_moved_targets
 from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
-from esb.features.cluster.owner_targets import add_owner_targets
 from esb.features.encryption.key_watcher import KeyWatcher
 from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison
 from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.sender_digests import SenderDigests
-from esb.features.workers.rpc_server import AllWorkers, RequestHandler
-from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
@@ -72,9 +70,11 @@ MIN_LANE_DRAIN_S = 1.0
 class Bus:
     """A bus with its parts, made by `open_bus`."""
 
-    def __init__(self, setup: Setup, workers: WorkerGroup | None) -> None:
+    def __init__(self, setup: Setup) -> None:
         running, store, clock, tasks, slots = setup.running, setup.store, setup.clock, setup.tasks, setup.slots
         self.parts, self.slots, self.is_test = setup.parts, slots, setup.is_test
+        self.servers: list[AbstractAsyncContextManager[None]] = []
+        """Entered just before the engine starts, and left after the drain."""
         self.on_start: list[Callable[[], Awaitable[object]]] = []
         """Awaited in their order when the engine runs."""
         self.background: dict[str, Callable[[], Coroutine[object, object, None]]] = {}
@@ -84,7 +84,6 @@ class Bus:
         self.store = store
         self.clock = clock
         self.tasks = tasks
-        self.adapt_config = slots.adapt_config
         self.started = clock.now()
         self.accepting = True
         self.change_lock = asyncio.Lock()
@@ -104,16 +103,15 @@ class Bus:
         self.pauses = Pauses(config, store, services, lanes, sources)
         self.watchdog = Watchdog(float(config.bus.step_timeout), self._on_stall, self.pauses.record_hang)
 
-        self.cluster = Cluster(
-            config, store, services, clock,
-            workers=workers, pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,
+        entries = ClusterContext(
+            pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,
             on_notice=self.pauses.apply_notice, staged=staged,
         )  # fmt: skip
+        self.cluster = make_cluster(setup, entries)
         membership = self.cluster.membership
-        self.pauses.store, self.pauses.find_notice = membership, membership.member_list.active_notice
+        self.pauses.store, self.pauses.find_notice = membership, membership.active_notice
         relay.on_key_request = self.cluster.wake_key_requests
-        self.subscriptions.remote_topics = self.cluster.topic_bridge
-        self.subscriptions.extra_specs = self.cluster.topic_bridge.subscription_specs
+        self.subscriptions.remote_topics = self.cluster.remote_topics
 
         stage = StageContext(
             store=store,
@@ -155,7 +153,7 @@ class Bus:
         )
         self.outbound = Outbound(
             store, relay, delivery, slots,
-            lanes=lanes, cluster=self.cluster, planners=self.planners, manager=LaneManager(tasks, store), staged=staged,
+            lanes=lanes, cluster=self.cluster, manager=LaneManager(tasks, store), staged=staged,
         )  # fmt: skip
         ingress = IngressContext(
             store=store,
@@ -190,6 +188,10 @@ class Bus:
         """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""
         has_trial = len(self.slots.planner_choice.planners(rows[0].route)) > 1
         return not has_trial and self.store.refusal is None and self.outbound.send_unsaved(rows)
+
+    def adapt_config(self, loaded: Config) -> Config:
+        """A configuration as this process would run it."""
+        return self.slots.add_targets(self.slots.adapt_config(loaded))
 
     @property
     def config(self) -> Config:
@@ -242,7 +244,7 @@ class Bus:
         self.planners.activate(self.config, self.registry, planners)
         for spec in self.config.targets.values():
             lane = self.outbound.make_lane(spec, self.config, self.services)
-            self.cluster.node.attach_lane(lane)
+            self.cluster.node.add_lane(lane)
             self.outbound.add_lane(lane)
 
     async def start(self) -> None:
@@ -255,7 +257,7 @@ class Bus:
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
         await self.park_orphans()
-        await self.cluster.node.start(lambda work, name: start(work, name=name))
+        await self.cluster.node.start()
         await self.cluster.membership.load(only_workers=not self.cluster.node.is_clustered)
         for lane in self.outbound.lanes.values():
             self.outbound.manager.start(lane)
@@ -264,9 +266,8 @@ class Bus:
         self.report_stopped()
         await self.cluster.node.wait_until_unique()
         await self.subscriptions.apply(self.config)
-        bridge = self.cluster.topic_bridge
-        start(bridge.publish_events(partial(self.subscriptions.reader, bridge.exchange_name)), name="topics")
-        start(bridge.count_waiting(self.subscriptions.remote_names), name="lag of subscriptions")
+        if self.cluster.remote_topics is not None:
+            self.cluster.remote_topics.start(self.subscriptions, self.tasks)
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
@@ -322,7 +323,7 @@ async def open_bus(
     durable: bool = True,
     is_test: bool = False,
     before_start: Callable[[Bus], None] | None = None,
-    workers: WorkerGroup | None = None,
+    workers: Workers | None = None,
     adapt_config: Callable[[Config], Config] = lambda config: config,
 ) -> AsyncIterator[Bus]:
     """Runs a bus while the block runs, then drains it. `workers` are the processes that share the work on this machine.
@@ -340,16 +341,13 @@ async def open_bus(
                 cipher=store_cipher(config),
             )
         )  # fmt: skip
-        config = add_owner_targets(config, store.has_waiting)
-        limit_backlogs(store, config)
-        known = store if workers is None else AllWorkers(store, workers)
         services = await stack.enter_async_context(
-            BusServices(config, registry, clock, checkpoint=known.checkpoint, message_status=known.sender_status)
+            BusServices(config, registry, clock, checkpoint=store.checkpoint, message_status=store.sender_status)
         )
         planners = PlanRegistry(config, registry, store, clock)
         slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them
         tasks = await stack.enter_async_context(watched_tasks())
-        services.checkpoint_writer, services.position_reader = known.save_checkpoint, known.positions
+        services.checkpoint_writer, services.position_reader = store.save_checkpoint, store.positions
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)
@@ -357,12 +355,16 @@ async def open_bus(
         slots = Slots(
             planner_choice=PlannerChoice(running, planners),
             counters=counters or NullCounters(),
-            adapt_config=lambda config: add_owner_targets(adapt_config(config), store.has_waiting),
+            adapt_config=adapt_config,
         )
-        setup = Setup(running, store, clock, tasks, planners, slots, is_test)
+        setup = Setup(
+            running, store, clock, tasks, planners, slots, workers or SingleWorker(config.data_folder), is_test
+        )
         for block in call_hook(esb_slots, setup=setup):
             await slot_blocks.enter_async_context(block)
-        bus = Bus(setup, workers)
+        running.config = services.config = slots.add_targets(config)
+        limit_backlogs(store, running.config)
+        bus = Bus(setup)
         services.gate.count_refusal = bus.counters.refused
         await bus.build(stack)
         for block in call_hook(esb_open, bus=bus):
@@ -370,10 +372,8 @@ async def open_bus(
         if before_start is not None:
             before_start(bus)
         stack.enter_context(bus.watchdog.watching())
-        requests = RequestHandler(
-            store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned, workers.handlers if workers else {}
-        )
-        await stack.enter_async_context(bus.cluster.workers.serve(requests))
+        for server in bus.servers:
+            await stack.enter_async_context(server)
         await bus.start()
         try:
             await bus.start_features()

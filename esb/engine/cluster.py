@@ -1,96 +1,129 @@
-"""Builds the cluster parts of this process: for workers on one machine, for a node on a broker, or for neither. Read
-this first: it shows which parts exist. A part that is absent is a null object of `standalone`."""
+"""The engine's view of the other processes of its bus: workers on this machine, and nodes that share a broker.
+
+`standalone.py` has the parts of a bus that runs alone. Features replace them through `Slots.join_cluster`.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Protocol
 
-from msgspec.structs import replace
+from msgspec import Struct
 
-from esb.clock import Clock
-from esb.config.model import Config, ReplySpec
-from esb.engine.delivery.target_limits import LocalLimits, TargetLimits
-from esb.engine.ingress.forwarding import Forwarding, NoForwarding
-from esb.engine.peers import Notice
-from esb.engine.routing.component_services import BusServices
+from esb.config.model import ReplySpec, TargetSpec
+from esb.engine.delivery.lane import Lane
+from esb.engine.delivery.lane_context import LaneSource
+from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.sender import Sender
+from esb.engine.delivery.target_limits import TargetLimits
+from esb.engine.ingress.forwarding import Forwarding
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.peers import Notice, Peers
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.source_placement import SourcePlacement
-from esb.engine.standalone import (
-    AnyMembership,
-    AnyNode,
-    AnyTopicBridge,
-    AnyWorkers,
-    NoTopicBridge,
-    SingleWorker,
-    StandaloneMembership,
-    StandaloneNode,
-)
-from esb.engine.store.store import Store
-from esb.features.cluster.nodes.member_list import local_member
-from esb.features.cluster.nodes.membership import Membership
-from esb.features.workers.message_forwarding import MessageForwarding
-from esb.features.workers.news_socket import NewsSocket
-from esb.features.workers.ownership import Ownership
-from esb.features.workers.shared_limits import SharedLimits
-from esb.features.workers.worker_group import WorkerGroup
+from esb.engine.staged.aggregation_state import Arrival
+from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.staged.topic_subscriptions import RemoteTopics
+from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.plugin.interfaces import Share
 
 
-class Cluster:
-    """The cluster parts of one bus. `staged` is set when messages that waited for another node may continue."""
+class Workers(Protocol):
+    """The processes of this machine, each with a store: this one is `number` of `count`."""
 
-    def __init__(
-        self,
-        config: Config,
-        store: Store,
-        services: BusServices,
-        clock: Clock,
-        *,
-        workers: WorkerGroup | None,
-        pending_replies: PendingReplies,
-        replies: Mapping[str, ReplySpec],
-        enqueue: Callable[[Any], None],
-        on_notice: Callable[[Notice], None],
-        staged: asyncio.Event,
-    ) -> None:
-        self.workers: AnyWorkers = workers or SingleWorker(config.data_folder)
-        self.ownership = Ownership(config, self.workers.count)
-        self.limits: TargetLimits = LocalLimits(clock) if workers is None else SharedLimits(workers, clock)
-        self.forwarding: Forwarding = (
-            NoForwarding() if workers is None else MessageForwarding(workers, self.ownership, store)
-        )
-        self.topic_bridge: AnyTopicBridge = NoTopicBridge()
-        self.node: AnyNode = StandaloneNode(store, clock, pending_replies, self.workers, self.ownership)
-        member = local_member(store.node, config.hash, self.workers.own_folder)
-        self.membership: AnyMembership = StandaloneMembership(member, store)
-        if config.bus.broker != "embedded":
-            from esb.features.cluster.nodes.group_node import GroupNode
-            from esb.features.cluster.nodes.topic_bridge import TopicBridge
+    number: int
+    count: int
+    others: Sequence[int]
+    folder: Path
+    """The data folder of the whole bus."""
+    own_folder: Path | None
+    """The folder of this worker's store; None where one process runs the whole bus."""
 
-            node = GroupNode(config, store, services, clock, pending_replies, replies, enqueue)
-            self.node = node
-            self.membership = Membership(member, node.control_channel, store, clock, on_notice)
-            node.share_state(self.membership, staged.set)
-            self.topic_bridge = TopicBridge(node.server, node.topology, services.health, store)
-        elif workers is not None:
-            news = NewsSocket(workers.store_folder(workers.number))
-            self.membership = Membership(member, news, store, clock, on_notice)
-        self.wake_key_requests = self.node.share_idempotency_keys(staged).wake
+    def store_folder(self, number: int) -> Path:
+        """The folder of a worker's store."""
 
-    @property
-    def placement(self) -> SourcePlacement:
-        """Decides which process runs a source that only one may run."""
-        return SourcePlacement(self.workers, self.ownership, self.node.leases)
+    def find_retired(self) -> list[int]:
+        """The other workers that only deliver what a store of an earlier run still has."""
 
-    def has_shared_keys(self, route: str) -> bool:
-        """Whether other nodes decide on the idempotency keys of a route. Messages that keep an order are exempt: one
-        that waited for the decision would lose its place."""
-        return self.node.has_other_nodes and route not in self.ownership.group_owners
 
-    def apply_config(self, config: Config) -> None:
-        """Publishes the hash of a new configuration to the other members."""
-        members = self.membership.member_list
-        members.local = replace(members.local, config_hash=config.hash)
-        self.ownership.apply(config)
-        self.node.set_targets(config.targets)
+class Node(Protocol):
+    """The way of deliveries from the outbox to the lanes. With `is_clustered` it leads through a broker."""
+
+    is_clustered: bool
+    queues: dict[str, str]
+    """The target of each queue at the broker."""
+    removed_targets: set[str]
+    """Removed targets that still have deliveries on this way. They are not parked yet."""
+
+    def lane_source(self, spec: TargetSpec) -> LaneSource:
+        """The queue of a new lane, and the receivers of its outcomes."""
+
+    def window_of(self, lane: Lane) -> PrefetchWindow:
+        """The window on the outbox at which the way to this lane begins."""
+
+    def add_lane(self, lane: Lane) -> None:
+        """Connects a lane, before the start or while the bus runs."""
+
+    def remove_target(self, target: str) -> None:
+        """Passes on no more deliveries of a target that the configuration has lost."""
+
+    async def finish_lane(self, lane: Lane) -> None:
+        """Returns when the deliveries on the way to an ended lane are back in the outbox, or go to its successor."""
+
+    async def recover_sent(self, absent_targets: Collection[str]) -> None:
+        """Takes back the deliveries that an earlier run has put on a way that no longer exists."""
+
+    async def start(self) -> None:
+        """Opens the way, before the lanes start."""
+
+    async def wait_until_unique(self) -> None:
+        """Returns when no other process runs a copy of this store. Then the sources start."""
+
+    async def stop_publishing(self) -> None:
+        """Closes the way, after the drain."""
+
+
+class Placement(Protocol):
+    """Selects the process for work that only one may do."""
+
+    def __call__(self, state: SourceState, /) -> AbstractAsyncContextManager[Share]:
+        """Waits while another process runs the source, then yields the share of this one."""
+
+    def exclusive(self, name: str, on_release: Callable[[], None], /) -> AbstractAsyncContextManager[object]:
+        """Runs the block in one worker of one node. `on_release` is called when another worker is to take over;
+        EsbError is raised when another node has taken over."""
+
+
+class Cluster(Struct, frozen=True, kw_only=True):
+    """All that differs when a bus has several processes."""
+
+    workers: Workers
+    node: Node
+    membership: Peers
+    placement: Placement
+    limits: TargetLimits
+    forwarding: Forwarding
+    remote_topics: RemoteTopics | None = None
+    has_shared_keys: Callable[[str], bool] = lambda route: False
+    """Whether other nodes decide on the idempotency keys of a route."""
+    wake_key_requests: Callable[[], None]
+    """Called when stored messages wait for such a decision."""
+    owns_state: Callable[[str, GroupKey | None], bool] = lambda route, group: True
+    """Whether this process may continue an aggregation group of a route; None stands for any group."""
+    delivery_to_key_owner: Callable[[Arrival], NewDelivery | None] = lambda arrival: None
+    """Returns the delivery that takes a message to the owner of its group, if it needs one."""
+    key_owner_sender: Callable[[TargetSpec, LaneSource], Sender | None] = lambda spec, source: None
+    """Returns the sender of such deliveries; None for a target of the configuration."""
+
+
+class ClusterContext(Struct, frozen=True, kw_only=True):
+    """The places at which the work of other processes enters a bus."""
+
+    pending_replies: PendingReplies
+    replies: Mapping[str, ReplySpec]
+    enqueue: Callable[[Sequence[StoredDelivery]], None]
+    on_notice: Callable[[Notice], None]
+    staged: asyncio.Event
+    """Set when messages that waited for another node may continue."""

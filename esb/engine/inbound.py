@@ -25,7 +25,6 @@ from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
-from esb.features.cluster.nodes.member_list import has_name
 from esb.message.source_names import source_name, source_number
 from esb.plugin.interfaces import Accepted, Incoming
 
@@ -63,11 +62,12 @@ class Inbound:
 
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
         """The sources of a configuration that this node runs, by name."""
-        member = self._cluster.membership.member_list.local
+        local = self._cluster.membership.local_name
+        names = (None, local, local.rpartition("/")[0])  # a worker has the name of its machine too
         return {
             name: (route, source)
             for name, route, source in sources_of(config)
-            if route.name not in config.stopped_routes and (source.node is None or has_name(member, source.node))
+            if route.name not in config.stopped_routes and source.node in names
         }
 
     def start_source(self, name: str, route: RouteSpec, source: SourceSpec, pause: PauseState) -> None:
@@ -127,7 +127,7 @@ class Inbound:
         sources = self._running.config.routes[route].sources
         replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
         context = replace(self._context, forwarding=NoForwarding())
-        if self._cluster.ownership.is_planned_first(route):
+        if self._cluster.forwarding.is_planned_first(route):
             context = replace(context, choose_planner=partial(self._slots.planner_choice.choose_planner, compared=True))
         return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
 

@@ -18,12 +18,9 @@ from esb.engine.delivery.lane_factory import make_lane
 from esb.engine.delivery.outbox_relay import OutboxRelay
 from esb.engine.lane_manager import LaneManager
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.slots import Slots
-from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
-from esb.features.cluster.nodes.key_routing import KeyOwnerSender
 
 log = logging.getLogger("esb.delivery")
 
@@ -41,7 +38,6 @@ class Outbound:
         *,
         lanes: dict[str, Lane],
         cluster: Cluster,
-        planners: PlanRegistry,
         manager: LaneManager,
         staged: asyncio.Event,
     ) -> None:
@@ -53,7 +49,6 @@ class Outbound:
         self._context = context
         self._slots = slots
         self._cluster = cluster
-        self._planners = planners
         self._staged = staged
 
     def make_lane(self, spec: TargetSpec, config: Config, services: BusServices) -> Lane:
@@ -67,9 +62,7 @@ class Outbound:
             health=services.health,
             zone=services.zone,
         )
-        key_owner = None
-        if is_owner_target(spec.name):
-            key_owner = KeyOwnerSender(self._store, self._planners.current, self._staged, source.owns_key)
+        key_owner = self._cluster.key_owner_sender(spec, source)
         return make_lane(
             spec, config, services, source.queue, context,
             slots=self._slots, lanes=self.lanes, has_journal=source.is_local, key_owner=key_owner,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Literal
+import os
+import socket
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from typing import Literal, Protocol
 
 from msgspec import Struct
 
+from esb.engine.delivery.flow_control import PauseStore
 from esb.message.causes import Cause, received_cause
 
 MAX_BODY_BYTES = 8 << 20
@@ -15,6 +18,8 @@ WORK_TIMEOUT_S = 35.0
 """Seconds for the reply of a node that is working on the request."""
 
 MissingState = Literal["silent", "stopped", "refused"]
+RequestHandler = Callable[[str, str, bytes], Awaitable[tuple[int, bytes]]]
+"""Takes the method, path and parameters of another member's request, and returns the status and JSON."""
 
 
 class Notice(Struct, frozen=True, array_like=True):
@@ -61,3 +66,51 @@ class NodeReplies(Struct, frozen=True):
 
 class Disconnected(Exception):
     """There is no connection, or the broker reads nothing from it. Nothing was sent."""
+
+
+class Peers(PauseStore, Protocol):
+    """The other members of the bus, workers or nodes, if it `is_clustered`. Each saved pause is sent to them."""
+
+    is_clustered: bool
+    local_id: str
+    local_name: str
+    handle_request: RequestHandler
+    message_handlers: dict[str, Callable[[bytes], Awaitable[None]]]
+    """Receive the broadcasts of one kind each."""
+    notice_handlers: dict[str, Callable[[Notice], None]]
+    """Receive the notices of one scope each."""
+
+    @property
+    def other_ids(self) -> Collection[str]:
+        """The ids of the other members, also of absent ones."""
+
+    def name_of(self, node: str) -> str:
+        """The display name of the member with this id."""
+
+    def active_notice(self, scope: str, name: str) -> Notice | None:
+        """The notice that is in force for an object, or None."""
+
+    async def load(self, *, only_workers: bool = False) -> None:
+        """Reads the members of the last run. With `only_workers`, those of other machines are forgotten."""
+
+    async def run(self) -> None:
+        """Keeps in touch with the others until cancelled."""
+
+    async def broadcast(self, kind: str, body: bytes) -> None:
+        """Sends a message to the members that are present. Raises Disconnected."""
+
+    def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
+        """Sends a notice. Absent members receive it when they are back."""
+
+    async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
+        """Sends a request to the admin API of every other node, and collects the replies for a few seconds."""
+
+
+async def refuse_request(method: str, path: str, content: bytes) -> tuple[int, bytes]:
+    """The reply of a member whose admin API does not run."""
+    return 503, b'{"title":"it has no control bus","status":503,"code":"C503"}'
+
+
+def read_node_name() -> str:
+    """The name of this node: ESB_NODE, or the host name."""
+    return os.environ.get("ESB_NODE") or socket.gethostname()

@@ -25,8 +25,6 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
 from esb.engine.routing.reply_correlation import Senders
 from esb.errors import Closing, ConfigError, EsbError, Problem, describe
-from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.owner_targets import add_owner_targets
 from esb.hooks import call_hook, esb_change
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -112,7 +110,7 @@ async def build_config(
 ) -> NewConfig:
     """Builds all parts that are new. Raises ConfigError with everything that is wrong."""
     _check_accepting(bus)
-    config = add_owner_targets(config, bus.store.has_waiting)
+    config = bus.slots.add_targets(config)
     problems: list[Problem] = find_restart_problems(bus.config, config, moved)
     services = bus.services.for_config(config, registry)
     await fetch_secrets(config.secrets)
@@ -149,7 +147,6 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     running = bus.running
     running.config, running.registry, running.services = config, ready.registry, ready.services
     bus.format_notes.apply_config(before)
-    bus.cluster.apply_config(config)
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.registry, ready.planners)
     for step in ready.steps:
@@ -187,7 +184,7 @@ def _swap_lanes(bus: Bus, ready: NewConfig) -> list[Lane]:
         lane.apply(spec, config.retry[spec.retry])
     for lane in ready.lanes.values():
         bus.outbound.add_lane(lane)
-        bus.cluster.node.add_lane(lane, bus.tasks.start)
+        bus.cluster.node.add_lane(lane)
         bus.outbound.manager.start(lane)
     return ended
 
@@ -283,8 +280,7 @@ async def _stop_lanes(bus: Bus, left: Leftovers) -> None:
         if isinstance(end, BaseException):
             log.error("the lane of target %s ended with an error: %s", lane.name, describe(end), exc_info=end)
     _remove_old_health(bus)
-    consumers = [lane.queue for lane in left.lanes if isinstance(lane.queue, DeliveryConsumer)]
-    await asyncio.gather(*(bus.cluster.node.finish_lane(consumer) for consumer in consumers))
+    await asyncio.gather(*map(bus.cluster.node.finish_lane, left.lanes))
     try:
         await bus.park_orphans()
     except EsbError as error:

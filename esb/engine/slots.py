@@ -10,6 +10,7 @@ from msgspec import Struct, field
 
 from esb.clock import Clock
 from esb.config.model import Config, TargetSpec
+from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
 from esb.engine.delivery.lane_context import KeepAnswer
 from esb.engine.delivery.sender import SendWrapper
@@ -55,6 +56,10 @@ class Slots(Struct, kw_only=True):
     """Counts messages and attempts. A feature wraps the counters that it finds here."""
     adapt_config: Callable[[Config], Config]
     """Changes each configuration that is loaded later in the way in which the first one was changed."""
+    add_targets: Callable[[Config], Config] = lambda config: config
+    """Adds the targets that the bus needs for itself to each configuration, also to the first."""
+    join_cluster: list[Callable[[Cluster, ClusterContext], Cluster]] = []
+    """Each replaces parts of the cluster, which begins as that of a bus alone."""
     planner_choice: PlannerChoice
     """Its `choose_planner` decides which configuration plans a message."""
     wrap_accept: list[Callable[[ClosableAccept, Entrance], ClosableAccept]] = []
@@ -84,6 +89,7 @@ class Setup(Struct, frozen=True):
     tasks: Tasks
     planners: PlanRegistry
     slots: Slots
+    workers: Workers
     is_test: bool = False
     """A test drives the bus: it sends no alerts, probes or spans, and changes no configuration by itself."""
     parts: Parts = field(default_factory=Parts)

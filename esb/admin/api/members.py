@@ -75,11 +75,7 @@ class Members:
         """Status and merged response of this member and all others."""
         own, others = await asyncio.gather(self._query_local(endpoint, request), self.ask(endpoint, request))
         cluster = self._cluster
-        name = (
-            f"node {cluster.membership.member_list.local.name}"
-            if self._has_nodes
-            else f"worker {cluster.workers.number}"
-        )
+        name = f"node {cluster.membership.local_name}" if self._has_nodes else f"worker {cluster.workers.number}"
         return merge_responses(endpoint, [MemberResponse(name, *own)], others, request.get("limit"))
 
     async def query(self, endpoint: Endpoint, request: Mapping[str, Any], scope: str = "") -> tuple[int, Any]:

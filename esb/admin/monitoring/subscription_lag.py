@@ -36,7 +36,7 @@ async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[Subscr
         lag: int | None = 0 if item is None else item.lag
         name, topic = str(source.name), source.options.topic
         subscriptions.append({"name": name, "topic": topic, "route": route.name, "lag": lag, "oldest": oldest})
-    backlogs = {} if bus is None else bus.cluster.topic_bridge.waiting
+    backlogs = {} if bus is None or bus.cluster.remote_topics is None else bus.cluster.remote_topics.waiting
     for route, source in remote_subscriptions(config):
         topic = f"{source.options.topic} of {source.options.bus}"
         name = str(source.name)

@@ -17,6 +17,7 @@ from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_resets
+from esb.admin.store.source_positions import read_shared_checkpoint
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
 from esb.engine.ingress.source_runner import sources_of
@@ -25,7 +26,6 @@ from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import read_worker_count
-from esb.features.workers.worker_group import WorkerGroup
 
 
 class SourcePosition(TypedDict):
@@ -106,10 +106,10 @@ def _with_position(config: Config) -> dict[str, SourceSpec]:
 def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
     """The checkpoint that the workers of a machine share. It is newer than the checkpoints in their stores."""
     if control.bus is not None:
-        return control.bus.cluster.workers.read_checkpoint(source)
+        workers = control.bus.cluster.workers
+        return None if workers.own_folder is None else read_shared_checkpoint(workers.folder, source)
     data = bus_data_folder(control.config.data_folder)  # a stopped bus is asked store by store
-    count = read_worker_count(data)
-    return WorkerGroup(0, count, data).read_checkpoint(source) if count > 1 else None
+    return read_shared_checkpoint(data, source) if read_worker_count(data) > 1 else None
 
 
 async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
+from esb.config.sealed_files import read_sealed
 from esb.engine.store.outbox import positions
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
@@ -36,3 +38,16 @@ def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]
         except sqlite3.Error as error:
             raise as_store_error(error, folder / DATABASE_NAME) from error
     return results
+
+
+def shared_file(data: Path, name: str, suffix: str) -> Path:
+    """The path of a file that all workers use for the object of this name."""
+    folder = data / "leases"
+    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    return folder / f"{hashlib.sha256(name.encode()).hexdigest()[:32]}.{suffix}"
+
+
+def read_shared_checkpoint(data: Path, source: str) -> bytes | None:
+    """The checkpoint that the last worker has saved for a source, or None. Raises StoreError without its key."""
+    path = shared_file(data, source, "checkpoint")
+    return (read_sealed(path) if path.exists() else b"") or None

@@ -245,8 +245,8 @@ class BusServices(Services):
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
         self.counters = CounterService()
         self.only_previews = False
-        self._checkpoint = checkpoint
-        self._message_status = message_status
+        self.checkpoint_reader = checkpoint
+        self.status_reader = message_status
         self._stack = AsyncExitStack()
         self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
         self._shared: dict[object, asyncio.Future[Any]] = {}
@@ -258,7 +258,7 @@ class BusServices(Services):
         """The services for a new configuration. Shared resources stay open; health states and unchanged logins are
         kept."""
         services = BusServices(
-            config, registry, self.clock, checkpoint=self._checkpoint, message_status=self._message_status
+            config, registry, self.clock, checkpoint=self.checkpoint_reader, message_status=self.status_reader
         )
         services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
         services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
@@ -494,7 +494,7 @@ class BusServices(Services):
         self.open_connections[component] += change
 
     async def checkpoint(self, source: str, name: str, /) -> bytes | None:
-        return None if self._checkpoint is None else await self._checkpoint(source, name)
+        return None if self.checkpoint_reader is None else await self.checkpoint_reader(source, name)
 
     async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None:
         if self.checkpoint_writer is not None:
@@ -504,7 +504,7 @@ class BusServices(Services):
         return {} if self.position_reader is None else await self.position_reader(source)
 
     async def message_status(self, uid: str, /) -> Any:
-        return None if self._message_status is None else await self._message_status(uid)
+        return None if self.status_reader is None else await self.status_reader(uid)
 
     def events(self, subscription: str, /) -> AbstractAsyncContextManager[Events]:
         assert self.subscriptions is not None, "events need a running bus"

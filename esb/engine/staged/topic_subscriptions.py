@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from typing import Protocol
@@ -17,6 +17,7 @@ from esb.engine.staged.store import topic_events
 from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, SubscriptionState
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.store import Store
+from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe
 from esb.plugin.interfaces import Events, Incoming
 
@@ -100,16 +101,25 @@ def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
 class RemoteTopics(Protocol):
     """Access to the topics of other buses."""
 
+    @property
+    def subscription_specs(self) -> Sequence[SubscriptionSpec]:
+        """The subscriptions whose events go to the other buses."""
+
+    @property
+    def waiting(self) -> Mapping[str, int]:
+        """The number of their events that wait for each subscription of this bus."""
+
+    def start(self, subscriptions: Subscriptions, tasks: Tasks, /) -> None:
+        """Starts to publish and to count, once the subscriptions are saved."""
+
     def listen(self, name: str, bus: str, pattern: str, /) -> AbstractAsyncContextManager[Events]: ...
 
 
 class Subscriptions:
-    """The subscriptions of the running configuration. `sources` are the names of the sources that read them,
-    `extra_specs` subscriptions that are no source. `remote_topics` gives access to other buses, where there is a
-    broker."""
+    """The subscriptions of the running configuration. `sources` are the names of the sources that read them.
+    `remote_topics` gives access to other buses, where there is a broker."""
 
     def __init__(self, store: Store) -> None:
-        self.extra_specs: Sequence[SubscriptionSpec] = ()
         self.remote_topics: RemoteTopics | None = None
         self._remote: dict[str, tuple[str, str]] = {}
         self._store = store
@@ -139,7 +149,8 @@ class Subscriptions:
     async def apply(self, config: Config) -> None:
         """Saves the subscriptions of this configuration. A new one begins here, whether or not its route runs. Where
         the store fails now, they are saved when the first of them is read."""
-        self._specs = [*subscription_specs(config), *self.extra_specs]
+        published = () if self.remote_topics is None else self.remote_topics.subscription_specs
+        self._specs = [*subscription_specs(config), *published]
         self._remote = {
             str(source.name): (source.options.bus, source.options.topic) for _, source in remote_subscriptions(config)
         }

@@ -258,7 +258,7 @@ def _sticky(spec: Canary, services: BusServices) -> KeyTemplate | None:
 async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
     """The action that ended the trial of a configuration, here or at another node. None when there is none, or when the
     trial was started again."""
-    notice = bus.cluster.membership.member_list.active_notice(UNDONE, config_hash)
+    notice = bus.cluster.membership.active_notice(UNDONE, config_hash)
     if notice is not None:
         return OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
     ended, begun = [

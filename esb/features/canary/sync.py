@@ -11,8 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.policies.canary_limits import Evidence
-from esb.engine.peers import Disconnected, Notice
-from esb.engine.standalone import AnyMembership
+from esb.engine.peers import Disconnected, Notice, Peers
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.tasks import Tasks
 from esb.errors import DecodeError
@@ -44,7 +43,7 @@ _unpack = msgspec.msgpack.Decoder(EvidenceMessage).decode
 class CanarySync:
     """Connects the trial of this process with the group."""
 
-    def __init__(self, trial: CanaryTrial, membership: AnyMembership, tasks: Tasks) -> None:
+    def __init__(self, trial: CanaryTrial, membership: Peers, tasks: Tasks) -> None:
         self._trial = trial
         self._membership = membership
         self._tasks = tasks
@@ -55,7 +54,7 @@ class CanarySync:
         self._membership.notice_handlers[UNDONE] = self._on_undone
         self._membership.notice_handlers[PROMOTED] = self._on_promoted
         self._trial.group = TrialGroup(self._share, partial(self._announce, UNDONE), partial(self._announce, PROMOTED))
-        known = self._membership.member_list.active_notice(PROMOTED, self._trial.config.hash)
+        known = self._membership.active_notice(PROMOTED, self._trial.config.hash)
         if known is not None:
             self._on_promoted(known)  # the notice came before this start
 
@@ -64,7 +63,7 @@ class CanarySync:
         try:
             await self._membership.broadcast(
                 EVIDENCE,
-                _pack(EvidenceMessage(VERSION, self._membership.member_list.local.id, plan.before, plan.after, seen)),
+                _pack(EvidenceMessage(VERSION, self._membership.local_id, plan.before, plan.after, seen)),
             )
         except Disconnected as error:
             log.info("trial results cannot be sent to the other nodes: %s", error)
@@ -78,7 +77,7 @@ class CanarySync:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise DecodeError(f"not a valid trial result: {error}", code="M297") from error
         plan = self._trial.plan
-        if word.node != self._membership.member_list.local.id and (word.running, word.tried) == (
+        if word.node != self._membership.local_id and (word.running, word.tried) == (
             plan.before,
             plan.after,
         ):

@@ -1,6 +1,39 @@
-"""Several processes as one bus: workers of one machine (`workers/`), and nodes that share a RabbitMQ (`nodes/`, with
-the client in `rabbitmq/`).
+"""Several nodes as one bus. They share a RabbitMQ: `nodes/` has their work, `rabbitmq/` the client.
 
-Begin with `cluster.py`, which shows the parts. A bus that has neither uses the null objects in `standalone.py`. Lower
-packages do not depend on the existence of other processes.
+Begin with `nodes/group_node.py`. A bus without a broker uses this feature only to finish deliveries to the owners of
+keys, which remain from a time with one.
 """
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.engine.bus import Bus
+    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.slots import Setup
+
+
+@hook
+def esb_slots(setup: Setup) -> None:
+    from esb.features.cluster.owner_targets import add_owner_sender, add_owner_targets
+
+    setup.slots.add_targets = partial(add_owner_targets, has_deliveries=setup.store.has_waiting)
+    setup.slots.join_cluster.append(partial(add_owner_sender, setup))
+    if setup.running.config.bus.broker != "embedded":
+        from esb.features.cluster.nodes.group_node import join_group
+
+        setup.slots.join_cluster.append(partial(join_group, setup))
+
+
+@hook
+def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+    if not bus.cluster.node.is_clustered:
+        return None
+    from esb.engine.reload import ChangeSteps
+    from esb.features.cluster.nodes.group_node import GroupNode
+
+    return ChangeSteps(after_swap=partial(bus.parts[GroupNode].apply_config, change.config))

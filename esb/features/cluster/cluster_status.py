@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 from esb.admin.api.merge_rules import (
     Identity,
@@ -12,6 +12,10 @@ from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 
+if TYPE_CHECKING:
+    from esb.features.cluster.nodes.group_node import GroupNode
+    from esb.features.cluster.nodes.membership import Membership
+
 
 class NodeStatus(TypedDict):
     name: Identity[str]
@@ -19,23 +23,41 @@ class NodeStatus(TypedDict):
     silent: bool
 
 
+def find_membership(bus: Bus | None) -> Membership | None:
+    """The other workers or nodes; None for a bus that runs alone or is stopped."""
+    if bus is None or not bus.cluster.membership.is_clustered:
+        return None
+    from esb.features.cluster.nodes.membership import Membership
+
+    return bus.parts[Membership]
+
+
+def find_node(bus: Bus | None) -> GroupNode | None:
+    """This node; None for a bus that has no broker or is stopped."""
+    if bus is None or not bus.cluster.node.is_clustered:
+        return None
+    from esb.features.cluster.nodes.group_node import GroupNode
+
+    return bus.parts[GroupNode]
+
+
 def dead_node_problems(bus: Bus | None) -> list[ProblemJson]:
     """Other nodes that are silent and were not stopped, as problems. All nodes use the same words, so that merged
     responses have one problem."""
-    if bus is None or not bus.cluster.membership.is_clustered:
+    if (peers := find_membership(bus)) is None:
         return []
     reason = "the node does not respond and was not stopped: check it; esb nodes shows since when"
-    called = [bus.cluster.membership.member_list.display_name(item) for item in bus.cluster.membership.silent_members]
+    called = [peers.member_list.display_name(item) for item in peers.silent_members]
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
 
 
 def list_node_states(bus: Bus | None) -> list[NodeStatus]:
     """Each node with the configuration that it runs ("" when it is not up) and whether it is silent; empty for a bus
     without a group."""
-    if bus is None or not bus.cluster.membership.is_clustered:
+    if (peers := find_membership(bus)) is None:
         return []
-    members = bus.cluster.membership.member_list
-    states = [(item, bus.cluster.membership.state_of(item)) for item in (members.local, *members.members.values())]
+    members = peers.member_list
+    states = [(item, peers.state_of(item)) for item in (members.local, *members.members.values())]
     return [
         {
             "name": members.display_name(item),
@@ -51,9 +73,9 @@ def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
     if bus is None or not bus.cluster.membership.is_clustered:
         return []
     mine = any(state.is_local and runs_on_one_node(state.spec) for state in sources)
-    return [bus.cluster.membership.member_list.display_name(bus.cluster.membership.member_list.local)] if mine else []
+    return [bus.cluster.membership.name_of(bus.store.node)] if mine else []
 
 
 def count_lost_queues(bus: Bus | None) -> int:
     """Queues that have disappeared from the broker since this start. Each was created again."""
-    return 0 if bus is None else bus.cluster.node.lost_queue_count
+    return 0 if (node := find_node(bus)) is None else node.broker.lost_queue_count

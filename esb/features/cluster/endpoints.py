@@ -1,29 +1,29 @@
-"""Endpoints that list the nodes of a group with their states, and remove a node."""
+"""Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import ForgetNodeRequest, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
-from esb.engine.standalone import AnyMembership
-from esb.features.cluster.nodes.member_list import Member
+from esb.features.cluster.cluster_status import find_membership, find_node
+
+if TYPE_CHECKING:
+    from esb.features.cluster.nodes.member_list import Member
+    from esb.features.cluster.nodes.membership import Membership
 
 _BROKER_AWAY = "unknown: the broker is not available"
 _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
 
 
-class MemberJson(TypedDict):
+class NodeJson(TypedDict):
     id: str
     name: str
     heard: str | None
     table: str
-
-
-class NodeJson(MemberJson):
     state: str
     why: str
 
@@ -34,33 +34,28 @@ class NodeList(WithNext):
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     """This node first, then the others by name."""
-    peers = control.require_bus().cluster.membership
-    local = peers.member_list.local
-    others = sorted(peers.member_list.members.values(), key=lambda item: (item.name, item.id))
-    return {
-        "nodes": [
-            {**_member_row(local, local.name), "state": "here", "why": ""},
-            *(_peer_row(peers, item) for item in others),
-        ],
-        "next": "esb status",
-    }
+    bus = control.require_bus()
+    name, table = bus.cluster.membership.local_name, bus.config.hash
+    nodes = [NodeJson(id=bus.store.node, name=name, heard=None, table=table, state="here", why="")]
+    if (peers := find_membership(bus)) is not None:
+        others = sorted(peers.member_list.members.values(), key=lambda item: (item.name, item.id))
+        nodes += [_peer_row(peers, item) for item in others]
+    return {"nodes": nodes, "next": "esb status"}
 
 
-def _member_row(item: Member, name: str) -> MemberJson:
-    last_seen = format_time(item.last_seen_at) if item.last_seen_at else None
-    return {"id": item.id, "name": name, "heard": last_seen, "table": item.config_hash}
-
-
-def _peer_row(peers: AnyMembership, item: Member) -> NodeJson:
+def _peer_row(peers: Membership, item: Member) -> NodeJson:
     state = peers.state_of(item)
     return {
-        **_member_row(item, peers.member_list.display_name(item)),
+        "id": item.id,
+        "name": peers.member_list.display_name(item),
+        "heard": format_time(item.last_seen_at) if item.last_seen_at else None,
+        "table": item.config_hash,
         "state": state,
         "why": _unknown_reason(peers) if state == "unknown" else "",
     }
 
 
-def _unknown_reason(peers: AnyMembership) -> str:
+def _unknown_reason(peers: Membership) -> str:
     """The reason why the state of a node is unknown."""
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
@@ -68,8 +63,8 @@ def _unknown_reason(peers: AnyMembership) -> str:
 async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgotten:
     """Removes a node from the member list; it is back as soon as it sends a sign of life. Raises NodeStateUnknown when
     the state of the node is unknown, unless the request has `unheard`."""
-    peers, name = control.require_bus().cluster.membership, request["name"]
-    if not peers.is_clustered:
+    peers, name = find_membership(control.require_bus()), request["name"]
+    if peers is None:
         raise BadRequest("this bus runs without a broker and has no other nodes")
     named = peers.member_list.find_members(name)
     absent = [item for item in named if peers.state_of(item) != "up"]
@@ -99,10 +94,9 @@ class Reclaimed(WithNext):
 async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Reclaimed:
     """Makes deliveries due again that the broker had for a target, with the same ids. The target may have left the
     configuration."""
-    bus = control.require_bus()
-    if not bus.cluster.node.is_clustered:
+    if (node := find_node(control.require_bus())) is None:
         raise BadRequest("this bus runs without a broker: no deliveries are in one")
-    target = check_name("target", request["target"], {*control.config.targets, *bus.cluster.node.removed_targets})
-    count = await bus.cluster.node.reclaim(target)
+    target = check_name("target", request["target"], {*control.config.targets, *node.removed_targets})
+    count = await node.sent_deliveries.reclaim([target], confirmed=True)
     await control.record_action(parse_action(request, "reclaim"), f"target {target}")
     return {"reclaimed": count, "next": f"esb waiting --target {target}"}

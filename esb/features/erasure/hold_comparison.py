@@ -6,7 +6,7 @@ import json
 from math import inf
 from typing import Final
 
-from esb.engine.standalone import AnyMembership
+from esb.engine.peers import Peers
 from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.store import Store
 from esb.errors import EsbError
@@ -25,9 +25,9 @@ class HoldComparison:
         self._due = -inf
         self._problem = ""
 
-    async def check(self, membership: AnyMembership) -> None:
+    async def check(self, membership: Peers) -> None:
         """Compares again when the holds or the members have changed. Raises EsbError while a node lacks a hold."""
-        members, now = set(membership.member_list.members), self._store.clock.now()
+        members, now = set(membership.other_ids), self._store.clock.now()
         if not members or not (names := set(await self._store.read(read_held_routes))):
             return
         if (names, members) != self._compared or now >= self._due:

@@ -235,7 +235,7 @@ def _share(bus: Bus, own: int, total: int | None) -> float:
     """This store's share of the rate: by its share of the items where their `total` is known, else an equal one."""
     if total:
         return own / max(own, total, 1)
-    return 1 / max(bus.cluster.workers.count, 1 + len(bus.cluster.membership.member_list.members))
+    return 1 / max(bus.cluster.workers.count, 1 + len(bus.cluster.membership.other_ids))
 
 
 async def list_replays(control: ControlBus, request: NoParameters) -> ReplayList:

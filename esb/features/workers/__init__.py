@@ -1,5 +1,46 @@
 """The workers of one bus on one machine: each process has its own store, and they share limits, sources and messages.
 
-Begin with `worker_group.py` for how a worker reaches the others, and `ownership.py` for which worker must get a
-message.
+`supervisor.py` starts the processes, and `worker.py` joins each to the others. `ownership.py` decides which worker must
+get a message.
 """
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    from esb.engine.bus import Bus
+    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.slots import Setup
+
+NEEDS = ("cluster",)
+
+
+@hook
+def esb_slots(setup: Setup) -> None:
+    if setup.workers.own_folder is not None:
+        from esb.features.workers.worker import join_workers
+
+        setup.parts.add(setup.workers)
+        setup.slots.join_cluster.insert(0, partial(join_workers, setup))  # a node builds on the placement of workers
+
+
+@hook
+def esb_open(bus: Bus) -> None:
+    if bus.cluster.workers.own_folder is not None:
+        from esb.features.workers.worker import serve_requests
+
+        bus.servers.append(serve_requests(bus))
+
+
+@hook
+def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+    if bus.cluster.workers.own_folder is None:
+        return None
+    from esb.engine.reload import ChangeSteps
+    from esb.features.workers.worker import apply_config
+
+    return ChangeSteps(after_swap=partial(apply_config, bus, change.config))

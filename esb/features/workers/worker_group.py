@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import hashlib
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, TypeVar
@@ -16,7 +15,8 @@ from uuid import uuid4
 
 from msgspec import Raw
 
-from esb.config.sealed_files import read_sealed, seal_for
+from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
+from esb.config.sealed_files import seal_for
 from esb.engine.store.sqlite.locations import find_stores, worker_folder
 from esb.features.workers.ownership import key_owner, source_message_owner
 from esb.features.workers.rpc import WorkerClient, serve
@@ -37,31 +37,19 @@ class WorkerGroup:
     def __init__(self, number: int, count: int, folder: Path) -> None:
         self.number = number
         self.count = count
-        self._folder = folder
+        self.folder = folder
+        self.own_folder: Path | None = self.store_folder(number)
+        self.others: Sequence[int] = [other for other in range(1, count + 1) if other != number]
         self._clients: dict[int, WorkerClient] = {}
         self.handlers: dict[type, Callable[..., Awaitable[object]]] = {}
 
-    @property
-    def folder(self) -> Path:
-        """The folder of the whole group."""
-        return self._folder
-
-    @property
-    def own_folder(self) -> Path | None:
-        """The folder of this worker's store; None where one process runs the whole bus."""
-        return self.store_folder(self.number)
-
-    @property
-    def others(self) -> list[int]:
-        return [number for number in range(1, self.count + 1) if number != self.number]
-
     def find_retired(self) -> list[int]:
         """The other workers that only deliver what a store of an earlier run still has."""
-        return sorted(find_stores(self._folder).keys() - {self.number, *self.others})
+        return sorted(find_stores(self.folder).keys() - {self.number, *self.others})
 
     def store_folder(self, number: int) -> Path:
         """The folder of a worker's store."""
-        return worker_folder(self._folder, number)
+        return worker_folder(self.folder, number)
 
     def key_owner(self, key: str) -> int:
         """The worker that owns this key."""
@@ -86,9 +74,7 @@ class WorkerGroup:
 
     def shared_file(self, name: str, suffix: str) -> Path:
         """The path of a file that all workers use for the object of this name."""
-        folder = self._folder / "leases"
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        return folder / f"{hashlib.sha256(name.encode()).hexdigest()[:32]}.{suffix}"
+        return shared_file(self.folder, name, suffix)
 
     @asynccontextmanager
     async def share(self, name: str) -> AsyncIterator[Share]:
@@ -131,8 +117,7 @@ class WorkerGroup:
 
     def read_checkpoint(self, source: str) -> bytes | None:
         """The saved position of a source; None when no worker has saved one. Raises StoreError without its key."""
-        path = self.shared_file(source, "checkpoint")
-        return (read_sealed(path) if path.exists() else b"") or None
+        return read_shared_checkpoint(self.folder, source)
 
 
 class SourceShare(Share):

@@ -83,9 +83,9 @@ async def test_a_bus_that_dies_during_a_rollback_starts_with_the_restored_config
             data = bus.bus.config.data_folder
             seen.append(((data / "rolled-back").is_file(), (data / "last-good" / "routes.toml").read_text()))
 
-        bus.bus.cluster.ownership.apply, follow = dies, bus.bus.cluster.ownership.apply  # type: ignore[method-assign]
+        bus.bus.format_notes.apply_config, follow = dies, bus.bus.format_notes.apply_config  # type: ignore[method-assign]
         await history.roll_back(bus.bus, "", BACK)
-        bus.bus.cluster.ownership.apply = follow  # type: ignore[method-assign]
+        bus.bus.format_notes.apply_config = follow  # type: ignore[method-assign]
         assert seen == [(True, first["routes.toml"])]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from pathlib import Path
 from typing import Any
@@ -10,41 +9,34 @@ from typing import Any
 import pytest
 from support.small_configs import BEGIN, loaded
 
+from esb.admin.control_bus import create_control_bus
 from esb.clock import SystemClock
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.ingress.forwarding import NoForwarding
-from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.standalone import (
-    LocalKeys,
-    LocalLeases,
-    NoTopicBridge,
-    SingleWorker,
-    StandaloneMembership,
-    StandaloneNode,
-)
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.peers import read_node_name
+from esb.engine.standalone import LocalPlacement, NoPeers, SingleWorker, StandaloneNode
 from esb.engine.store.opening import open_store
 from esb.errors import Busy, EsbError
+from esb.features.cluster.endpoints import list_nodes
 from esb.features.cluster.nodes.group_node import GroupNode
-from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
-from esb.features.cluster.nodes.leases import Leases
-from esb.features.cluster.nodes.member_list import Member
+from esb.features.cluster.nodes.leases import NodePlacement
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.workers.message_forwarding import MessageForwarding
-from esb.features.workers.ownership import Ownership
 from esb.features.workers.shared_limits import SharedLimits
+from esb.features.workers.worker import WorkerPlacement
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.interfaces import Incoming, Share
+from esb.testing.harness import open_harness
 
 ROUTE = '[route.orders]\nfrom = { memory = "in" }\nto = ["erp"]\n'
 PAIRS = [
     (StandaloneNode, GroupNode),
-    (StandaloneMembership, Membership),
+    (NoPeers, Membership),
     (SingleWorker, WorkerGroup),
     (NoForwarding, MessageForwarding),
-    (NoTopicBridge, TopicBridge),
-    (LocalLeases, Leases),
-    (LocalKeys, IdempotencyKeys),
+    (LocalPlacement, NodePlacement),
+    (LocalPlacement, WorkerPlacement),
     (LocalLimits, SharedLimits),
 ]
 
@@ -61,18 +53,16 @@ def test_a_null_object_has_the_methods_of_the_part_that_it_replaces(null: type, 
         assert parameters(method) == parameters(getattr(real, name)), name
 
 
-async def test_a_single_worker_owns_every_key_and_runs_every_source(tmp_path: Path) -> None:
+async def test_a_single_worker_has_no_others_and_runs_every_source(tmp_path: Path) -> None:
     worker = SingleWorker(tmp_path)
-    assert worker.key_owner("any") == worker.number
+    assert (worker.number, worker.count, worker.others, worker.find_retired()) == (1, 1, (), [])
     assert worker.store_folder(1) == worker.folder == tmp_path
     assert worker.own_folder is None
-    async with worker.lease("source", 1, lambda: None) as lease, worker.share("source") as share:
-        assert isinstance(lease, Share)
+    placement, route = LocalPlacement(), loaded(BEGIN + ROUTE).routes["orders"]
+    state = SourceState(route=route, spec=route.sources[0], name="route.orders")
+    async with placement.exclusive("job", lambda: None), placement(state) as share:
+        assert isinstance(share, Share)
         assert share.takes("any file")
-    worker.save_checkpoint("source", b"12")
-    assert worker.read_checkpoint("source") is None
-    with pytest.raises(Busy):
-        await worker.request(2, "hello", str)
 
 
 async def test_a_single_worker_accepts_every_message() -> None:
@@ -82,42 +72,43 @@ async def test_a_single_worker_accepts_every_message() -> None:
     assert [type(item) for item in await forwarding.forward(2, "orders", "http", [message])] == [Busy]
 
 
-async def test_a_standalone_node_reads_from_the_outbox_and_owns_all_state(tmp_path: Path) -> None:
-    config, clock = loaded(BEGIN + ROUTE), SystemClock()
-    async with open_store(tmp_path / "var", clock=clock) as store:
-        replies = PendingReplies(clock)
-        node = StandaloneNode(store, clock, replies, SingleWorker(tmp_path), Ownership(config, 1))
+async def test_a_standalone_node_reads_from_the_outbox_and_owns_all_state() -> None:
+    async with open_harness(BEGIN + ROUTE) as harness:
+        config, cluster, replies = harness.bus.config, harness.bus.cluster, harness.bus.pending_replies
+        node = cluster.node
         source = node.lane_source(config.targets["erp"])
         assert source.is_local
         assert source.pending_replies is replies
         assert source.owns_key("any")
-        assert all(node.owns_state(route, None) for route in config.routes)
+        assert all(cluster.owns_state(route, None) for route in config.routes)
         await node.recover_sent(())
         await node.wait_until_unique()
-        assert await node.reclaim("erp") == 0
-        decided = asyncio.Event()
-        node.share_idempotency_keys(decided).wake()
-        assert decided.is_set()
+        assert not node.queues
+        assert not cluster.has_shared_keys("orders")
+        cluster.wake_key_requests()
+        assert harness.bus.staged._recheck.is_set()
+        (local,) = (await list_nodes(create_control_bus(harness.bus), {}))["nodes"]
+        assert (local["id"], local["state"], local["table"]) == (harness.bus.store.node, "here", config.hash)
 
 
 async def test_a_standalone_member_pauses_in_its_own_store_and_reaches_nobody(tmp_path: Path) -> None:
     async with open_store(tmp_path / "var", clock=SystemClock()) as store:
-        me = Member("a", "one")
-        membership = StandaloneMembership(me, store)
+        membership = NoPeers(store)
         await membership.load()
         await membership.run()
-        assert membership.state_of(me) == "here"
+        assert (membership.name_of(store.node), membership.other_ids) == (read_node_name(), ())
         assert (await membership.request("GET", "/status", b"{}")).replies == {}
         await membership.set_pause("target", "erp", reason="test")
         await membership.clear_pause("target", "erp")
-        assert membership.member_list.active_notice("target", "erp") is None
+        assert membership.active_notice("target", "erp") is None
 
 
 async def test_without_a_broker_there_are_no_topics_of_other_buses() -> None:
-    bridge = NoTopicBridge()
-    assert not bridge.waiting
-    with pytest.raises(EsbError, match="this bus has none"):
-        bridge.listen("orders", "other", "#")
+    async with open_harness(BEGIN + ROUTE) as harness:
+        assert harness.bus.cluster.remote_topics is None
+        harness.bus.subscriptions._remote["orders"] = ("other", "#")
+        with pytest.raises(EsbError, match="this bus has none"):
+            harness.bus.subscriptions.events("orders")
 
 
 async def test_the_limits_of_one_process_let_each_worker_of_a_lane_deliver() -> None:

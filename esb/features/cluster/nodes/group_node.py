@@ -5,42 +5,39 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from msgspec.structs import replace
 
-from esb.clock import Clock
-from esb.config.model import Config, ReplySpec, TargetSpec
+from esb.config.model import Config, TargetSpec
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
+from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.outbox_relay import PrefetchWindow
-from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.staged.aggregation_state import Arrival
-from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.slots import Setup
 from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
-from esb.engine.store.records import NewDelivery
-from esb.engine.store.store import Store
 from esb.engine.store.write_retry import write_until_done
 from esb.errors import DecodeError
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
-from esb.features.cluster.nodes.leases import Leases
+from esb.features.cluster.nodes.leases import Leases, NodePlacement
 from esb.features.cluster.nodes.lost_frames import LostFrames
+from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.queue_drain import QueueDrain
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
@@ -48,6 +45,7 @@ from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.server_settings import parse_server
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES, DeliveryReceipt
+from esb.features.cluster.route_groups import group_routes
 from esb.plugin.option_types import Size
 
 log = logging.getLogger("esb.cluster")
@@ -58,8 +56,20 @@ STOP_TIMEOUT_S = 2.0
 """Seconds to wait for the last confirms of the broker when the bus stops."""
 
 
-StartTask = Callable[[Coroutine[Any, Any, None], str], Any]
-"""Starts a named task that lives as long as the bus."""
+def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
+    """The cluster of a bus with a broker."""
+    node = setup.parts.add(GroupNode(setup, context))
+    return replace(
+        cluster,
+        node=node,
+        membership=setup.parts.add(node.membership),
+        placement=NodePlacement(cluster.placement, Leases(node.broker, node.topology)),
+        remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store),
+        has_shared_keys=node.has_shared_keys,
+        wake_key_requests=node.idempotency_keys.wake,
+        owns_state=lambda route, group: group is None or node.partitions.may_own(group),
+        delivery_to_key_owner=delivery_to_key_owner,
+    )
 
 
 class GroupNode:
@@ -67,16 +77,8 @@ class GroupNode:
 
     is_clustered = True
 
-    def __init__(
-        self,
-        config: Config,
-        store: Store,
-        services: BusServices,
-        clock: Clock,
-        pending_replies: PendingReplies,
-        replies: Mapping[str, ReplySpec],
-        enqueue: Callable[[Any], None],
-    ) -> None:
+    def __init__(self, setup: Setup, context: ClusterContext) -> None:
+        config, services, store, clock = setup.running.config, setup.running.services, setup.store, setup.clock
         self.topology = Topology(config.bus.name)
         self.queues = {queue: spec.name for spec in config.targets.values() for queue in self._queue_names(spec)}
         self.node = store.node
@@ -87,12 +89,17 @@ class GroupNode:
         self.control_channel = RabbitMQControlChannel(server, config.bus.name, self.node, services.health, self.frames)
         self.windows = {name: PrefetchWindow(name, store, clock) for name in config.targets}
         self.sent_deliveries = SentDeliveries(
-            store, clock, self.windows, config.targets, pending_replies, replies, enqueue
+            store, clock, self.windows, config.targets, context.pending_replies, context.replies, context.enqueue
         )
-        self.leases = Leases(self.broker, self.topology)
         self.receipts = Receipts(store, self.broker, self.topology, self.frames)
-        self.idempotency_keys: IdempotencyKeys | None = None
-        self.partitions: KeyPartitions | None = None
+        member = local_member(self.node, config.hash, setup.workers.own_folder)
+        self.membership = peers = Membership(member, self.control_channel, store, clock, context.on_notice)
+        self.partitions = KeyPartitions(store, self.broker, self.topology, peers, services.health, context.staged.set)
+        broadcast = partial(peers.broadcast, "keys")
+        self.idempotency_keys = IdempotencyKeys(
+            store, self.broker, self.topology.key_queues, broadcast, peers.name_of, context.staged, self.frames
+        )
+        peers.message_handlers["keys"] = self.idempotency_keys.on_decision
         self.consumers: dict[str, DeliveryConsumer] = {}
         self.removed_targets: set[str] = set()
         """Removed targets that still have deliveries at the broker."""
@@ -102,51 +109,20 @@ class GroupNode:
         self._store = store
         self._clock = clock
         self._services = services
-        self._membership: Membership | None = None
+        self._start_task = setup.tasks.start
+        self._is_started = False
+        self._grouped_routes = group_routes(config)
         self.broker.on_queues_lost = self._on_queues_lost
 
     @property
     def has_other_nodes(self) -> bool:
         """Whether the group has other nodes."""
-        return self._membership is not None and bool(self._membership.member_list.members)
+        return bool(self.membership.member_list.members)
 
-    @property
-    def lost_queue_count(self) -> int:
-        """Queues that disappeared from the broker while this node was connected."""
-        return self.broker.lost_queue_count
-
-    def share_state(self, membership: Membership, on_ended: Callable[[], None]) -> None:
-        """Shares the state that steps keep between messages: each order key has its state at one node. `on_ended` is
-        called when aggregation groups have ended because another node owns their keys now."""
-        self._membership = membership
-        self.partitions = KeyPartitions(
-            self._store, self.broker, self.topology, membership, self._services.health, on_ended
-        )
-
-    def share_idempotency_keys(self, decided: asyncio.Event) -> IdempotencyKeys:
-        """Shares idempotency keys with the group, after `share_state`. `decided` is set when messages that waited for a
-        decision on their key may continue."""
-        membership = self._membership
-        assert membership is not None
-        self.idempotency_keys = IdempotencyKeys(
-            self._store,
-            self.broker,
-            self.topology.key_queues,
-            partial(membership.broadcast, "keys"),
-            membership.member_list.name_of,
-            decided,
-            self.frames,
-        )
-        membership.message_handlers["keys"] = self.idempotency_keys.on_decision
-        return self.idempotency_keys
-
-    def owns_state(self, route: str, group: GroupKey | None) -> bool:
-        """Whether this node may continue an aggregation group of a route; None stands for any group."""
-        return group is None or self.partitions is None or self.partitions.may_own(group)
-
-    def delivery_to_key_owner(self, arrival: Arrival) -> NewDelivery | None:
-        """The delivery that forwards a message to the node that owns its key, None if it needs none."""
-        return delivery_to_key_owner(arrival)
+    def has_shared_keys(self, route: str) -> bool:
+        """Whether other nodes decide on the idempotency keys of a route. Messages that keep an order are exempt: one
+        that waited for the decision would lose its place."""
+        return self.has_other_nodes and route not in self._grouped_routes
 
     def lane_source(self, spec: TargetSpec) -> LaneSource:
         """Provides the deliveries of a target from the broker. The origin node notifies the sender when the receipt
@@ -164,9 +140,11 @@ class GroupNode:
         """The window on the outbox from which the deliveries of the lane's target are published."""
         return self.windows[lane.name]
 
-    def set_targets(self, targets: Mapping[str, TargetSpec]) -> None:
-        """Applies changed targets to the outcomes that arrive from now on."""
-        self.sent_deliveries.targets = targets
+    def apply_config(self, config: Config) -> None:
+        """Applies changed routes and targets to the messages and outcomes that arrive from now on."""
+        self._grouped_routes = group_routes(config)
+        self.sent_deliveries.targets = config.targets
+        self.membership.apply_config(config)
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
         """A new consumer, which provides the deliveries for the lane of a target."""
@@ -182,14 +160,13 @@ class GroupNode:
         )  # fmt: skip
         if not is_owner_target(target):
             return DeliveryConsumer(*arguments)
-        assert self.partitions is not None
         self.partitions.needed.set()
         return PartitionedConsumer(*arguments, partitions=self.partitions)
 
     def _queue_names(self, spec: TargetSpec) -> Sequence[str]:
         return self.topology.target_queues(spec.name, spec.partitions).names
 
-    def attach_lane(self, lane: Lane) -> None:
+    def _attach_lane(self, lane: Lane) -> None:
         """Connects a new lane to its consumer. Frames on their way to the broker continue; later ones go to the queues
         of this lane."""
         consumer, publisher = self.consumers[lane.name], self._publishers.get(lane.name)
@@ -235,23 +212,25 @@ class GroupNode:
             async with asyncio.timeout(STOP_TIMEOUT_S):
                 await asyncio.gather(*(publisher.wait_until_idle() for publisher in self._publishers.values()))
 
-    def add_lane(self, lane: Lane, start_task: StartTask) -> None:
-        """Attaches a lane that was created while the bus runs, and declares its queues."""
-        self.attach_lane(lane)
+    def add_lane(self, lane: Lane) -> None:
+        """Attaches a lane. While the bus runs, it also declares its queues and starts to publish."""
+        self._attach_lane(lane)
+        if not self._is_started:
+            return
         self.removed_targets.discard(lane.name)
         names = self._queue_names(lane.spec)
         self.broker.add_queues([queue for queue in names if queue not in self.queues])
         self.queues |= dict.fromkeys(names, lane.name)
-        self._start_publishing(lane.name, start_task)
+        self._start_publishing(lane.name)
 
-    def _start_publishing(self, target: str, start_task: StartTask) -> None:
+    def _start_publishing(self, target: str) -> None:
         """Starts to read the due deliveries of a target and to publish them."""
         loops = {f"window {target}": self.windows[target].run}
         if target in self._publishers:
             loops[f"forwarder {target}"] = self._publishers[target].run
         for name, work in loops.items():
             if name not in self._tasks:
-                self._tasks[name] = start_task(work(), name)
+                self._tasks[name] = self._start_task(work(), name)
 
     def remove_target(self, target: str) -> None:
         """Stops publishing for a target that was removed from the configuration. Its deliveries stay until
@@ -259,10 +238,11 @@ class GroupNode:
         self.removed_targets.add(target)
         self._stop_publisher(target)
 
-    async def finish_lane(self, consumer: DeliveryConsumer) -> None:
+    async def finish_lane(self, lane: Lane) -> None:
         """Drains the queues of an ended lane that no other lane uses. Returns when they have no delivery of this node,
         so that the deliveries of a removed target can be moved."""
-        target = consumer.target
+        target, consumer = lane.name, lane.queue
+        assert isinstance(consumer, DeliveryConsumer)
         if target in self._publishers:
             await self._publishers[target].wait_until_idle()
         consumer.release_rows()
@@ -287,11 +267,6 @@ class GroupNode:
             if not (target in absent_targets or self.recover_queue(target, queue)):
                 await self._store.reclaim(target, queue)
 
-    async def reclaim(self, target: str) -> int:
-        """Requeues all deliveries of a target that the broker has, at an operator's request. Returns their number.
-        Raises StoreError."""
-        return await self.sent_deliveries.reclaim([target], confirmed=True)
-
     def recover_queue(self, target: str, queue: str) -> bool:
         """Registers, before the start, a queue that has deliveries of this node. They return to the outbox if the
         configuration no longer has the queue. Returns False for a queue of another group, which cannot be drained."""
@@ -314,22 +289,21 @@ class GroupNode:
         """Returns when no other process runs this node's store, or when the broker does not reply."""
         await self.broker.wait_until_unique()
 
-    async def start(self, start_task: StartTask) -> None:
-        """Starts all tasks. `start_task` starts one that lives as long as the bus."""
+    async def start(self) -> None:
+        """Starts all tasks."""
+        self._is_started, start_task = True, self._start_task
         await self.receipts.load()
         node = self.topology.receipt_queue(self.node)
         self.broker.consume(node, self._on_receipts, prefetch=PREFETCH_FRAMES)
         self.broker.consume(self.topology.dead_frame_queue, self._on_dead_frame, prefetch=1)
         start_task(self.broker.run(), "broker")
-        if self.idempotency_keys is not None:
-            start_task(self.idempotency_keys.run(), "idempotency keys")
-        if self.partitions is not None:
-            start_task(self.partitions.run(), "partitions")
+        start_task(self.idempotency_keys.run(), "idempotency keys")
+        start_task(self.partitions.run(), "partitions")
         start_task(self.receipts.write_pending(), "receipts")
         start_task(self.receipts.send_stored(), "receipts out")
         start_task(LostFrames(self.queues, self.sent_deliveries, self.broker).run(), "lost frames")
         for target in self.windows:
-            self._start_publishing(target, start_task)
+            self._start_publishing(target)
         for queue, target in self.queues.items():
             if not self._queue_drain.is_used(queue):
                 start_task(self._drain_queue(target, queue), f"queue {queue}")

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 
+from esb.engine.cluster import Placement
+from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.interfaces import Broker
 from esb.features.cluster.rabbitmq.topology import Topology
@@ -42,8 +44,6 @@ class LeasedShare(Share):
 
 class Leases:
     """The leases of one node."""
-
-    is_clustered = True
 
     def __init__(self, broker: Broker, topology: Topology) -> None:
         self._broker = broker
@@ -95,3 +95,28 @@ class Leases:
             await asyncio.sleep(CHECK_INTERVAL_S)
             lost = lost + CHECK_INTERVAL_S if share.is_ending() else 0.0
         end.reschedule(asyncio.get_running_loop().time())
+
+
+class NodePlacement:
+    """Selects one node for a source that polls, after `on_machine` has selected a worker. One that listens runs
+    everywhere."""
+
+    def __init__(self, on_machine: Placement, leases: Leases) -> None:
+        self._on_machine = on_machine
+        self._leases = leases
+
+    @asynccontextmanager
+    async def __call__(self, state: SourceState) -> AsyncIterator[Share]:
+        async with self._on_machine(state), self._lease(state) as share:
+            yield share
+
+    @asynccontextmanager
+    async def exclusive(self, name: str, on_release: Callable[[], None]) -> AsyncIterator[None]:
+        async with self._on_machine.exclusive(name, on_release), self._leases.lease(name):
+            yield
+
+    def _lease(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
+        if not runs_on_one_node(state.spec):
+            return nullcontext(Share())
+        rereads = state.spec.component.rereads
+        return self._leases.lease(state.name, can_wait=rereads is not None and rereads(state.spec.options))

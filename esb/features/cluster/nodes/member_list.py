@@ -6,7 +6,6 @@ This module has no clock and does no I/O: the time is passed in, and `membership
 from __future__ import annotations
 
 import os
-import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +16,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.engine.peers import Notice
+from esb.engine.peers import Notice, read_node_name
 from esb.features.cluster.rabbitmq.control_messages import News
 
 SILENT_AFTER_S = 16.0
@@ -179,15 +178,10 @@ class MemberList:
         return [item for item in self.members.values() if name in (item.id, item.name, self.display_name(item))]
 
 
-def has_name(local: Member, name: str) -> bool:
-    """Whether this node, or the machine of this worker, has that name."""
-    return name in (local.name, local.name.rpartition("/")[0])
-
-
 def local_member(node: str, config_hash: str, worker: Path | None) -> Member:
     """This node, with the id of its store. Its name is ESB_NODE, or the host name. A worker (`worker` is the folder of
     its store) has its number appended, and an id that all workers of the machine share."""
-    name = os.environ.get("ESB_NODE") or socket.gethostname()
+    name = read_node_name()
     if worker is None:
         return Member(node, name, config_hash=config_hash)
     return Member(node, f"{name}/{worker.name}", _machine_id(worker.parent), config_hash)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from uuid import uuid4
 
+from msgspec.structs import replace
+
 from esb.clock import Clock
+from esb.config.model import Config
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.peers import (
     MAX_BODY_BYTES,
@@ -16,6 +19,8 @@ from esb.engine.peers import (
     MissingNode,
     NodeReplies,
     Notice,
+    RequestHandler,
+    refuse_request,
 )
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.store import Store
@@ -72,12 +77,7 @@ class PendingRequest:
 
 
 class Membership:
-    """The group as this node sees it.
-
-    `handle_request` handles a request of another node (method, path, parameters). `apply_notice` applies an action of
-    another node; `notice_handlers` do so for actions of one scope. `message_handlers` receive broadcasts by their kind.
-    As the `PauseStore` of the bus it broadcasts every pause.
-    """
+    """The group as this node sees it: the `Peers` of a bus. `apply_notice` applies a pause of another node."""
 
     is_clustered = True
 
@@ -90,7 +90,8 @@ class Membership:
         apply_notice: Callable[[Notice], None],
     ) -> None:
         self.member_list = MemberList(local)
-        self.handle_request: Callable[[str, str, bytes], Awaitable[tuple[int, bytes]]] = _refuse_request
+        self.local_id, self.local_name = local.id, local.name
+        self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
         self._control_channel = control_channel
@@ -122,7 +123,21 @@ class Membership:
             group.create_task(self._control_channel.run(), name="control line")
             group.create_task(self._send_news_regularly(), name="news")
 
+    def apply_config(self, config: Config) -> None:
+        """Publishes the hash of a new configuration with the next heartbeat."""
+        self.member_list.local = replace(self.member_list.local, config_hash=config.hash)
+
     # Members
+
+    @property
+    def other_ids(self) -> Collection[str]:
+        return self.member_list.members
+
+    def name_of(self, node: str) -> str:
+        return self.member_list.name_of(node)
+
+    def active_notice(self, scope: str, name: str) -> Notice | None:
+        return self.member_list.active_notice(scope, name)
 
     @property
     def connected(self) -> bool:
@@ -224,7 +239,7 @@ class Membership:
             log.info("an unreadable message came from another node: %s", error)
 
     async def _on_news(self, news: News, message: ControlMessage) -> None:
-        if news.node == self.member_list.local.id:
+        if news.node == self.local_id:
             self._echo_at = asyncio.get_running_loop().time()
             return
         changed = self.member_list.record_news(news, self._clock.now())
@@ -293,7 +308,7 @@ class Membership:
             )
         now = self._clock.now()
         replies = await self._collect_replies(
-            Request(VERSION, self.member_list.local.id, excluded_workers, method, path, content),
+            Request(VERSION, self.local_id, excluded_workers, method, path, content),
             {item.id for item in others if self.member_list.is_alive(item, now)},
         )
         by_name = {self.member_list.name_of(node): reply for node, reply in replies.items()}
@@ -332,7 +347,7 @@ class Membership:
         confirmed = self._confirmations[message.about] = asyncio.Event()
         try:
             await self._control_channel.reply(
-                message, "answer", encode(Reply(VERSION, self.member_list.local.id, 0)), seconds=REPLY_TIMEOUT_S
+                message, "answer", encode(Reply(VERSION, self.local_id, 0)), seconds=REPLY_TIMEOUT_S
             )
             async with asyncio.timeout(REPLY_TIMEOUT_S):
                 return await confirmed.wait()
@@ -362,10 +377,6 @@ class Membership:
         await self._control_channel.reply(
             message, "answer", encode(Reply(VERSION, me.id, status, body)), seconds=REPLY_TIMEOUT_S
         )
-
-
-async def _refuse_request(method: str, path: str, content: bytes) -> tuple[int, bytes]:
-    return 503, b'{"title":"it has no control bus","status":503,"code":"C503"}'
 
 
 def _log_unsaved(done: asyncio.Future[None]) -> None:

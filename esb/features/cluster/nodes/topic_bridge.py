@@ -14,9 +14,10 @@ from random import randrange
 from msgspec import Struct, field
 
 from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, read_event
-from esb.engine.staged.topic_subscriptions import SubscriptionReader
+from esb.engine.staged.topic_subscriptions import SubscriptionReader, Subscriptions
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.store import Store
+from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, Server, is_cancelled, raise_if_cancelled
 from esb.features.cluster.rabbitmq.event_format import BrokerEvent
@@ -62,6 +63,10 @@ class TopicBridge(Struct, frozen=True):
     def subscription_specs(self) -> Sequence[SubscriptionSpec]:
         """The subscription to all topics of this bus, whose events are published."""
         return [SubscriptionSpec(self.exchange_name, "#")]
+
+    def start(self, subscriptions: Subscriptions, tasks: Tasks) -> None:
+        tasks.start(self.publish_events(partial(subscriptions.reader, self.exchange_name)), name="topics")
+        tasks.start(self.count_waiting(subscriptions.remote_names), name="lag of subscriptions")
 
     async def publish_events(self, open_reader: Callable[[], AbstractAsyncContextManager[SubscriptionReader]]) -> None:
         """Publishes the events of the reader until cancelled. Events without a confirm wait in the store. After a lost
