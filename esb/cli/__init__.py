@@ -50,7 +50,7 @@ GROUPS: Final = {
     "Monitoring": {
         "status": ("status", "Show routes, targets, waiting deliveries and problems"),
         "alerts": ("features.alerts.commands", "List the incidents of the alerts, or send a test notification"),
-        "top": ("features.page.top", "Show the overview with rates, updated until Ctrl-C"),
+        "top": ("features.page.commands", "Show the overview with rates, updated until Ctrl-C"),
         "report": ("features.report.commands", "Report on a period: volume, failures, causes, delays"),
         "account": ("status", "Check that every accepted message has an outcome or waits"),
         "quality": ("features.quality.commands", "Show the data quality of each route"),

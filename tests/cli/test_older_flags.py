@@ -6,7 +6,7 @@ import click
 import pytest
 
 from esb.cli.messages import messages
-from esb.features.replay.verbs import replay_messages
+from esb.features.replay.verb_commands import replay_messages
 
 
 @pytest.mark.parametrize("flag", ["--config-hash", "--table"])

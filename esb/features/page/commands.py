@@ -1,26 +1,32 @@
-"""`esb page`: prints a link that opens the web page. `esb run` shows one too. `esb status --html` prints the
-overview as one file."""
+"""`esb page` prints a link that opens the web page, and `esb run` shows one too. `esb top` draws the overview in a
+terminal, and `esb status --html` prints it as one file."""
 
 from __future__ import annotations
 
 import logging
 import os
+import time
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from time import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from esb.admin.api.addresses import LINK_PATH, page_address
+from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import to_plain
-from esb.cli.client import call_api, call_http
+from esb.cli.client import call_api, call_http, load_reachable_config
 from esb.cli.local_time import current_zone
 from esb.cli.options import config_option, json_option
-from esb.cli.output import print_response
+from esb.cli.output import CommandError, print_response
 from esb.cli.terminal import current_user, print_line
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.features.page.figures import build_overview
+from esb.features.page.figures import Overview, build_overview, has_held
 from esb.features.page.rendering import read_static_files, render
+
+PIPE_COLUMNS = 200
+"""The width of the output where it is no terminal."""
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import BusStatus
@@ -30,11 +36,50 @@ log = logging.getLogger("esb")
 START_WAIT_S = 5.0
 
 
+@click.command(epilog="Example: esb top --once")
+@click.option("--every", type=click.FloatRange(0.2, 3600), default=2.0, help="Seconds between two updates (default 2).")
+@click.option("--once", is_flag=True, help="Print all rows once and end, as in a pipe.")
+@config_option
+def top(every: float, once: bool, file: Path | None) -> None:
+    """Show problems, routes and targets with their rates, until Ctrl-C. Rows with trouble come first."""
+    from rich.console import Console
+    from rich.live import Live
+
+    from esb.features.page.top_view import draw_overview
+
+    config, _ = load_reachable_config(file)
+    console, overview, failure = Console(), _read_overview(config), ""
+    if once or not console.is_interactive:
+        console.width = console.width if console.is_terminal else PIPE_COLUMNS
+        for segments in console.render_lines(draw_overview(overview, console.width), pad=False):
+            print_line("".join(segment.text for segment in segments).rstrip())
+        return
+    with suppress(KeyboardInterrupt), Live(console=console, screen=True, auto_refresh=False) as live:
+        while True:
+            live.update(draw_overview(overview, console.width, console.height, failure), refresh=True)
+            time.sleep(every)
+            try:
+                overview, failure = _read_overview(config), ""
+            except CommandError as error:  # a bus that restarts must not end the view
+                failure = error.message
+
+
+def _read_overview(config: Config) -> Overview:
+    get = partial(call_api, config, "GET")
+    status, traffic = get("/status"), get("/traffic")
+    held = {
+        str(kind): get("/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})["groups"]
+        for kind in KINDS
+        if has_held(status, kind)
+    }
+    return build_overview(status, traffic, held, time.time())
+
+
 def render_status_file(file: Path | None, status: BusStatus) -> str:
     """HTML with its style sheet and without scripts."""
     held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
     recounted = to_plain({**status, "totals_balance": call_api(file, "GET", "/account")["balanced"]})
-    traffic, now = call_api(file, "GET", "/traffic"), time()
+    traffic, now = call_api(file, "GET", "/traffic"), time.time()
     overview = build_overview(recounted, traffic, {kind: found["groups"] for kind, found in held.items()}, now)
     style = read_static_files()["style.css"].decode()
     return render("status_file.html", now=now, zone=current_zone(), overview=overview, held=held, style=style)

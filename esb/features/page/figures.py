@@ -143,3 +143,8 @@ def filter_rows(rows: Sequence[Row], text: str) -> Sequence[Row]:
         return all(word in searched for word in words)
 
     return [row for row in rows if matches(row)] if words else rows
+
+
+def has_held(status: Mapping[str, Any], kind: str) -> bool:
+    """Whether a status has dead, parked or quarantined items."""
+    return any(item.get(kind) for item in (*status["held"], *status["targets"]))

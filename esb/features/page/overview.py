@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.request_parsing import KINDS
-from esb.features.page.figures import Overview, Row, build_overview, filter_rows
+from esb.features.page.figures import Overview, Row, build_overview, filter_rows, has_held
 from esb.features.page.problems import Problem, list_problems
 from esb.features.page.visit import Visit
 
@@ -78,11 +78,6 @@ async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
         return [item for item in list_problems(status, {"failing": failing}, {}) if item.page[1] == address]
 
     return select((await visit.get("/traffic"))["failing"]) if select(()) else []
-
-
-def has_held(status: Mapping[str, Any], kind: str) -> bool:
-    """Whether a status has dead, parked or quarantined items."""
-    return any(item.get(kind) for item in (*status["held"], *status["targets"]))
 
 
 async def show_overview(visit: Visit) -> web.Response:

@@ -39,6 +39,6 @@ def esb_cli() -> CliPart:
 
 
 def _list_verbs(group: str) -> Sequence[click.Command]:
-    from esb.features.replay.verbs import list_verbs
+    from esb.features.replay.verb_commands import list_verbs
 
     return list_verbs(group)
