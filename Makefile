@@ -4,17 +4,17 @@ PY      := $(VENV)/bin/python
 RUN     := $(VENV)/.run
 DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
-BYTECODE := $(VENV)/.bytecode
 PYTEST  := $(PY) -m pytest
-SPREAD  := -q --processes 3
-COLLECT := $(PYTEST) --collect-only -qq >/dev/null
+PROCESSES := 3
+SPREAD   = -q --processes $(PROCESSES)
+DEV_LOCK := .ci/requirements-dev.lock
 PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 
 # Without bytecode every process of the tests would compile esb and its libraries again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo demo-rabbit test test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python servers
-.PHONY: server-packages check fix bench docs site soak wheel wheelhouse sbom lock clean
+.PHONY: test-engine test-lowest server-packages check fix bench docs site soak wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
 	@$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -23,15 +23,20 @@ demo-rabbit: $(RUN)
 	.ci/packages rabbitmq-server
 	@$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
-# Python alone: no root, no server.
-test: $(BYTECODE)
-	$(PYTEST) $(SPREAD) --tier quick
+# Python alone: no root, no server. OF names folders of tests, here and in the targets that call this one.
+test: $(DEV)
+	$(PYTEST) $(SPREAD) --tier quick $(OF)
 
-test-slow: $(BYTECODE)
+# The engine needs no feature: with this path no process can import one.
+test-engine: TIERS := quick slow
+test-engine: $(DEV)
+	PYTHONPATH=$(CURDIR)/tests/support/without_features $(PYTEST) $(SPREAD) $(TIERS:%=--tier %) tests/engine
+
+test-slow: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow
 
 # All servers that are installed, or NEEDS="postgres mariadb". The names: tests/support/servers/catalog.py.
-test-servers: $(BYTECODE)
+test-servers: $(DEV)
 	@$(PACKAGES) $(NEEDS) >/dev/null
 	$(PYTEST) $(SPREAD) --tier server $(if $(NEEDS),-m "$(subst $() , or ,$(strip $(NEEDS)))")
 
@@ -41,18 +46,26 @@ test-all: servers
 	$(MAKE) --no-print-directory test-rabbitmq-4
 
 # In one run, because the tests with servers mostly wait while the slow ones compute.
-test-rest: $(BYTECODE)
+test-rest: PROCESSES := 4
+test-rest: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow --tier server
 
 # The long crash tests run on RabbitMQ 4 in `make soak`.
 # These tests mostly wait, and one process needs the fewest brokers.
 test-rabbitmq-4: OF := tests/plugins tests/admin tests/features/cluster/rabbitmq tests/features/cluster/nodes
-test-rabbitmq-4: $(BYTECODE)
+test-rabbitmq-4: $(DEV)
 	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) \
 		--ignore-glob '*/test_cluster_crash.py' --ignore-glob '*/test_three_brokers_crash.py'
 
+# Not $(MAKE), with which `make --dry-run` would install that Python.
+test-newest-python: GOALS := test
 test-newest-python:
-	.ci/newest-python $(MAKE) --no-print-directory test VENV=.build/newest-venv
+	.ci/newest-python make --no-print-directory $(GOALS) VENV=.build/newest-venv
+
+# With the lowest versions of the libraries that pyproject.toml allows.
+test-lowest: OF := tests/plugins/adapters tests/plugins/formats
+test-lowest:
+	$(MAKE) --no-print-directory test OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock
 
 # The only step that needs root.
 server-packages:
@@ -102,8 +115,8 @@ docs: $(DEV)
 site: $(DEV)
 	$(PY) docs/site/build.py docs .build/site
 
-soak: $(DEV)
-	.ci/packages strace openssl rabbitmq-server default-jre-headless maven
+soak: servers test-newest-python
+	.ci/packages openssl
 	.ci/download keycloak
 	ESB_TEST_FORK=0 $(PYTEST) -q --tier soak --timeout=0
 	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
@@ -136,16 +149,10 @@ $(RUN): pyproject.toml .ci/requirements.lock
 	@.ci/venv $(VENV) .ci/requirements.lock
 	@touch $@
 
-$(DEV): pyproject.toml .ci/requirements-dev.lock
+$(DEV): pyproject.toml $(DEV_LOCK)
 	@echo "Installing esb and the tools for its development into $(VENV)."
-	@.ci/venv $(VENV) .ci/requirements-dev.lock
+	@.ci/venv $(VENV) $(DEV_LOCK)
 	@touch $(RUN) $@
-
-# Compiles the tests once, in two halves side by side. Otherwise each process of pytest would compile all of them.
-$(BYTECODE): $(DEV)
-	@$(COLLECT) tests/plugins tests/config tests/engine/store tests/engine/routing & \
-		$(COLLECT) --ignore tests/plugins --ignore tests/config --ignore tests/engine/store --ignore tests/engine/routing; wait
-	@touch $@
 
 # mypy sees the folder `plugins` under the name it is installed by.
 $(TYPES):

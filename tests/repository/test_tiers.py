@@ -44,7 +44,7 @@ def test_long():
 
 def tiers_of(*targets: str) -> list[list[str]]:
     """The tiers of each run of pytest that these targets of the Makefile start."""
-    command = ["make", "--dry-run", "--old-file=.venv/.bytecode", "--old-file=.venv/.dev", *targets]
+    command = ["make", "--dry-run", "--old-file=.venv/.dev", *targets]
     environment = {"PATH": os.environ["PATH"]}
     lines = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True).stdout
     return [tiers for line in lines.splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
@@ -60,7 +60,7 @@ def test_each_collected_test_is_in_exactly_one_tier(targets: str, pytestconfig: 
 def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
     script = (ROOT / ".ci" / "run").read_text()
     assert "--require-servers" in script
-    assert {"check", "test", "test-rest", "test-rabbitmq-4", "test-newest-python"} <= set(
+    assert {"check", "test", "test-rest", "test-rabbitmq-4", "test-newest-python", "test-lowest"} <= set(
         re.findall(r'" make ([\w-]+)', script)
     )
 
