@@ -39,7 +39,8 @@ class Deadline:
 
 
 class Deadlines:
-    """Starts timeouts. This is cheaper than a timer for each of thousands of attempts a second."""
+    """Starts the timeouts of one lane. All have the same length, so that one timer for the oldest is enough. This is
+    cheaper than a timer for each of thousands of attempts a second."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds

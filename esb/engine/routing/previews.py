@@ -17,7 +17,7 @@ IS_COMPARING: ContextVar[bool] = ContextVar("planned aside", default=False)
 
 @contextmanager
 def previewing() -> Iterator[None]:
-    """The block must not await or start tasks: a canary previews with the steps that also plan real messages."""
+    """The block must not await or start tasks: a trial previews with the steps that also plan real messages."""
     token = IS_PREVIEW.set(True)
     try:
         with noting_differences_apart():

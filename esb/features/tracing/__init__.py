@@ -12,7 +12,7 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.engine.slots import Setup, Slots
-    from esb.features.tracing.spans import Tracer
+    from esb.features.tracing.otlp_tracer import Tracer
 
 
 @hook

@@ -10,7 +10,7 @@ import re
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -27,7 +27,6 @@ from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
 from esb.errors import Unavailable
-from esb.features.tracing.spans import TRACE_HEADERS, Attributes, Span, SpanKind, Tracer
 from esb.network.egress import check_url_egress
 from esb.network.tls import VERIFY_FLAGS
 from esb.redaction import Secrets
@@ -39,6 +38,11 @@ EXPORT_TIMEOUT_S: Final = 5.0
 TRACES_PATH: Final = "/v1/traces"
 MAX_CONTEXT_CHARS: Final = 512
 """A longer `traceparent` or `tracestate` is ignored."""
+TRACE_HEADERS: Final[tuple[str, ...]] = ("traceparent", "tracestate")
+
+SpanKind = Literal["consumer", "internal", "producer"]
+Attributes = Mapping[str, str | int | bool]
+"""Names of the configuration, ids, numbers and codes. Never a text that a sender or a target can influence."""
 
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
 _UNSAMPLED: Final = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-0[02]")
@@ -49,8 +53,8 @@ _KINDS: Final = {
 }
 
 
-class OtlpSpan:
-    """A span of the SDK."""
+class Span:
+    """One stage of one message. `headers` name it as the parent of later spans."""
 
     def __init__(self, span: trace.Span) -> None:
         self._span = span
@@ -65,13 +69,14 @@ class OtlpSpan:
         self._span.set_attributes(attributes)
 
     def end(self, error_type: str = "", /) -> None:
+        """Ends the span; as failed when it has an `error_type`."""
         if error_type:
             self._span.set_attribute("error.type", error_type)
             self._span.set_status(trace.StatusCode.ERROR, error_type)
         self._span.end()
 
 
-class OtlpTracer:
+class Tracer:
     """Starts spans of the SDK. It uses no current span: one task works for many messages."""
 
     def __init__(self, provider: TracerProvider) -> None:
@@ -80,10 +85,11 @@ class OtlpTracer:
     def start(
         self, name: str, kind: SpanKind, parent: Mapping[str, str], attributes: Attributes, link: Span | None = None
     ) -> Span:
+        """A span below the context in the headers `parent`. Without a valid context it begins a trace."""
         if kind == "internal" and _UNSAMPLED.fullmatch(parent.get("traceparent", "")):
-            return OtlpSpan(trace.INVALID_SPAN)  # its context is never passed on, so that the SDK need not make one
+            return Span(trace.INVALID_SPAN)  # its context is never passed on, so that the SDK need not make one
         links = [] if link is None else [trace.Link(trace.get_current_span(_extract(link.headers)).get_span_context())]
-        return OtlpSpan(self._tracer.start_span(name, _extract(parent), _KINDS[kind], attributes, links))
+        return Span(self._tracer.start_span(name, _extract(parent), _KINDS[kind], attributes, links))
 
 
 def _extract(headers: Mapping[str, str]) -> Context:
@@ -134,7 +140,7 @@ async def open_tracer(config: Config, settings: Tracing) -> AsyncIterator[Tracer
     # The library would log each invalid `tracestate` of a sender with its text.
     logging.getLogger("opentelemetry.trace.span").setLevel(logging.ERROR)
     try:
-        yield OtlpTracer(provider)
+        yield Tracer(provider)
     finally:
         exporter.is_closing = True
         await asyncio.to_thread(provider.shutdown)

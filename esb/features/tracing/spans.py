@@ -5,9 +5,9 @@ Trace contexts are W3C headers, so that they are stored with a message, and reac
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, Final, Literal, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -21,39 +21,13 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, OpenMessage, StoredDelivery
 from esb.engine.store.stages import Stage
 from esb.errors import EsbError
+from esb.features.tracing.otlp_tracer import TRACE_HEADERS, Span, Tracer
 from esb.plugin.interfaces import Accepted, Incoming
-
-TRACE_HEADERS: Final[tuple[str, ...]] = ("traceparent", "tracestate")
-
-SpanKind = Literal["consumer", "internal", "producer"]
-Attributes = Mapping[str, str | int | bool]
-"""Names of the configuration, ids, numbers and codes. Never a text that a sender or a target can influence."""
 
 T = TypeVar("T")
 Results = Sequence[Accepted | Exception]
 
 _SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
-
-
-class Span(Protocol):
-    """One stage of one message. `headers` name it as the parent of later spans."""
-
-    @property
-    def headers(self) -> Mapping[str, str]: ...
-
-    def add(self, attributes: Attributes, /) -> None: ...
-
-    def end(self, error_type: str = "", /) -> None:
-        """Ends the span; as failed when it has an `error_type`."""
-
-
-class Tracer(Protocol):
-    """Starts spans."""
-
-    def start(
-        self, name: str, kind: SpanKind, parent: Mapping[str, str], attributes: Attributes, link: Span | None = None
-    ) -> Span:
-        """A span below the context in the headers `parent`. Without a valid context it begins a trace."""
 
 
 def error_type(error: BaseException) -> str:
