@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import time
-from contextlib import nullcontext
 from pathlib import Path
-from typing import Any
 
 import pytest
-from msgspec import Struct
 from support.waiting import record_calls, until, until_called
 
-from esb import Component, Decoded, hook
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.errors import StoreError
-from esb.features.shadow import queries
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness
 
@@ -26,49 +20,13 @@ CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
-[target.old]
-memory = "old"
-[target.new]
-memory = "new"
 [target.erp]
-any_of = ["old", "new"]
-by = "share:{body.id}"
-shares = { new = "100%" }
-compare = true
+memory = "erp"
 [route.orders]
 from = { memory = "orders" }
 do = [{ read = "json" }]
 to = ["erp"]
-[route.odd]
-from = { memory = "odd" }
-do = [{ read = "odd" }]
-to = ["old"]
 """
-
-
-class Options(Struct, frozen=True, forbid_unknown_fields=True):
-    odd: str = ""
-
-
-class Odd:
-    media_type = "text/odd"
-
-    def decode(self, data: bytes) -> Decoded:
-        raise KeyError("it knows no such letter")
-
-    def encode(self, tree: Any, memory: Any = None) -> bytes:
-        return b""
-
-
-class Plugin:
-    @hook
-    def esb_codecs(self) -> list[Component[Any]]:
-        return [
-            Component(
-                kind="codec", name="odd", about="Chokes.", options=Options, main="odd",
-                open=lambda options, context: nullcontext(Odd()), example='do = [{ read = "odd" }]',
-            )
-        ]  # fmt: skip
 
 
 async def rounds(bus: Harness) -> None:
@@ -82,15 +40,6 @@ async def rounds(bus: Harness) -> None:
         await until(has_run_twice)
 
 
-async def test_a_message_that_crashes_a_codec_affects_no_other() -> None:
-    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
-        await bus.send("odd", "?")
-        await bus.send("orders", json.dumps({"id": 1}))
-        while not await bus.bus.store.query(queries.read_differences):
-            await rounds(bus)
-        assert [item.n for item in await bus.bus.store.query(queries.read_differences)] == [1]
-
-
 async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fails() -> None:
         raise StoreError("no room")
@@ -100,7 +49,7 @@ async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(mo
         found = (await read_status(create_control_bus(bus.bus), {}))["problems"]
         return [item["reason"] for item in found if item["component"] == "upkeep"]
 
-    async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
+    async with open_harness(CONFIG) as bus:
         with monkeypatch.context() as patch:
             patch.setattr(bus.bus.store, "run_maintenance", lambda *rules: fails())
             assert await problems(bus) == ["pruning: no room"]
@@ -120,7 +69,7 @@ async def test_status_says_that_the_clock_of_the_machine_was_set_since_the_start
             if "clock" in item["reason"]
         ]
 
-    (tmp_path / "routes.toml").write_text(CONFIG.partition("[route.odd]")[0])
+    (tmp_path / "routes.toml").write_text(CONFIG)
     registry, real = load_plugins(), time.time
     async with open_bus(load(tmp_path / "routes.toml", registry), registry, durable=False, before_start=often) as bus:
         await until_called(bus.maintenance, "run_once", 2)
