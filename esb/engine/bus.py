@@ -33,7 +33,7 @@ from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
 from esb.engine.lane_manager import LaneManager, limit_backlogs
 from esb.engine.maintenance import Job, Maintenance, check_clock
-from esb.engine.metrics import Counters, NullCounters, QualityCounters
+from esb.engine.metrics import Counters, NullCounters
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
 from esb.engine.routing.component_services import BusServices
@@ -53,6 +53,7 @@ from esb.errors import ConfigError
 from esb.features.encryption.key_watcher import KeyWatcher
 from esb.features.erasure.erasures import Erasures, RunningParts
 from esb.features.erasure.hold_comparison import HoldComparison
+from esb.features.quality.counters import QualityCounters
 from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.sender_digests import SenderDigests
 from esb.hooks import call_hook, esb_open, esb_slots

@@ -14,7 +14,7 @@ from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.ingress_context import ClosableAccept, Entrance, IngressContext
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
-from esb.engine.metrics import NullCounters, QualityCounters
+from esb.engine.metrics import NullCounters
 from esb.engine.pauses import PauseState
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.probe_mark import ProbeMark
@@ -25,6 +25,7 @@ from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
+from esb.features.quality.counters import QualityCounters
 from esb.message.source_names import source_name, source_number
 from esb.plugin.interfaces import Accepted, Incoming
 

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
-from functools import partial
 from typing import Protocol
-
-from esb.engine.store.store import Store
-from esb.features.quality import daily_figures
 
 
 class Counters(Protocol):
@@ -50,78 +45,3 @@ class NullCounters:
     def ended(self, route: str, target: str, state: str, /) -> None: ...
 
     def stalled(self, name: str, seconds: float, /) -> None: ...
-
-
-class QualityCounters(NullCounters):
-    """Forwards every event, and counts duplicates and rejected messages for the store, which has no rows for them.
-
-    A killed process loses the counts since the last `save`, but no message. `failed_attempts` are counted for each
-    target since the start.
-    """
-
-    def __init__(self, counters: Counters) -> None:
-        self._counters = counters
-        self._pending: Counter[tuple[str, str]] = Counter()
-        self.failed_attempts: Counter[str] = Counter()
-        self.accepted = counters.accepted  # type: ignore[method-assign]  # the hot path has no second call
-        self.delivered = counters.delivered  # type: ignore[method-assign]
-        self.delivered_all = counters.delivered_all  # type: ignore[method-assign]
-        self.ended = counters.ended  # type: ignore[method-assign]
-        self.stalled = counters.stalled  # type: ignore[method-assign]
-
-    def duplicate(self, route: str, /) -> None:
-        self.count(route, daily_figures.DUPLICATE)
-        self._counters.duplicate(route)
-
-    def refused(self, route: str, code: str, /) -> None:
-        if is_message_error(code):
-            self.count(route, daily_figures.REFUSED)
-        self._counters.refused(route, code)
-
-    def failed(self, route: str, target: str, kind: str, /) -> None:
-        self.failed_attempts[target] += 1
-        self._counters.failed(route, target, kind)
-
-    def for_source(self, name: str) -> SourceCounters:
-        """Counters for one of several sources of a route; its messages are also counted under the source's name."""
-        return SourceCounters(self, name)
-
-    def count(self, name: str, entry: str) -> None:
-        """Adds one to a figure of `esb quality`."""
-        self._pending[name, entry] += 1
-
-    async def save(self, store: Store) -> None:
-        """Writes the counts to the store. Raises StoreError and keeps the counts for the next call."""
-        pending, self._pending = self._pending, Counter()
-        try:
-            if pending:
-                await store.write(partial(daily_figures.add_counts, counts=pending))
-        except BaseException:
-            self._pending += pending
-            raise
-
-
-class SourceCounters:
-    """Counts the messages of one source for its route, and under the source's own name."""
-
-    def __init__(self, counters: QualityCounters, name: str) -> None:
-        self._counters = counters
-        self._source = name
-
-    def accepted(self, route: str, seconds: float, /) -> None:
-        self._counters.count(self._source, daily_figures.ACCEPTED)
-        self._counters.accepted(route, seconds)
-
-    def duplicate(self, route: str, /) -> None:
-        self._counters.count(self._source, daily_figures.DUPLICATE)
-        self._counters.duplicate(route)
-
-    def refused(self, route: str, code: str, /) -> None:
-        if is_message_error(code):
-            self._counters.count(self._source, daily_figures.REFUSED)
-        self._counters.refused(route, code)
-
-
-def is_message_error(code: str) -> bool:
-    """Whether the message is at fault, not the bus."""
-    return code.startswith("M")
