@@ -18,7 +18,7 @@ from functools import partial
 from esb.clock import Clock, SystemClock
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config
-from esb.config.pseudonyms import build_mask, load_key
+from esb.config.pseudonyms import build_mask
 from esb.config.sections.topics import retention_by_name
 from esb.config.store_key import store_cipher
 from esb.engine.cluster import ClusterContext, Workers
@@ -51,11 +51,6 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
 from esb.features.encryption.key_watcher import KeyWatcher
-from esb.features.erasure.erasures import Erasures, RunningParts
-from esb.features.erasure.hold_comparison import HoldComparison
-from esb.features.quality.counters import QualityCounters
-from esb.features.quality.drift_detector import DriftDetector
-from esb.features.quality.sender_digests import SenderDigests
 from esb.hooks import call_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
@@ -90,7 +85,7 @@ class Bus:
         self.change_lock = asyncio.Lock()
         self.format_notes = FormatNotes(running, clock)
         services.format.on_note = self.format_notes.add
-        self.counters = QualityCounters(slots.counters)
+        self.counters = slots.counters
 
         lanes: dict[str, Lane] = {}
         sources: list[SourceState] = []
@@ -171,12 +166,8 @@ class Bus:
         self.inbound = Inbound(
             ingress, running, slots=slots,
             sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
-            counters=self.counters, tasks=tasks, end_pause=self.pauses.end_route_pause,
+            tasks=tasks, end_pause=self.pauses.end_route_pause,
         )  # fmt: skip
-        key = load_key(config.data_folder) or b""
-        self.drift_detector = DriftDetector(stage, self.planners.current, key)
-        self.sender_digests = SenderDigests(store, clock, self.inbound.acceptor_for_bus)
-        self.erasures = Erasures(store, RunningParts(self.outbound, self.staged))
         self.maintenance = self._make_maintenance()
 
         store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
@@ -210,16 +201,10 @@ class Bus:
         return self.running.services
 
     def _make_maintenance(self) -> Maintenance:
-        store, clock, holds = self.store, self.clock, HoldComparison(self.store)
+        store, clock = self.store, self.clock
         jobs: dict[str, Job] = {
-            "legal holds": lambda: self.erasures.list_held(self.config),
-            "the legal holds of other nodes": lambda: holds.check(self.cluster.membership),
-            "erasure": lambda: self.erasures.finish(self.config),
             "pruning": self._prune,
             "retain.space": store.check_space,
-            "data quality figures": lambda: self.counters.save(store),
-            "sender digests": lambda: self.sender_digests.send_due(self.config),
-            "changes in the messages": self.drift_detector.check,
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
@@ -383,4 +368,3 @@ async def open_bus(
             if bus.accepting:  # a bus that an operator has drained has waited for its deliveries already
                 await bus.drain()
             await bus.cluster.node.stop_publishing()
-            await bus.counters.save(store)

@@ -25,7 +25,6 @@ from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
-from esb.features.quality.counters import QualityCounters
 from esb.message.source_names import source_name, source_number
 from esb.plugin.interfaces import Accepted, Incoming
 
@@ -45,7 +44,6 @@ class Inbound:
         planners: PlanRegistry,
         subscriptions: Subscriptions,
         cluster: Cluster,
-        counters: QualityCounters,
         slots: Slots,
         tasks: Tasks,
         end_pause: Callable[[SourceState], None],
@@ -56,7 +54,6 @@ class Inbound:
         self._planners = planners
         self._subscriptions = subscriptions
         self._cluster = cluster
-        self._counters = counters
         self._slots = slots
         self._tasks = tasks
         self._end_pause = end_pause
@@ -112,8 +109,8 @@ class Inbound:
         name: str = "",
         specs: tuple[RouteSpec, SourceSpec] | None = None,
     ) -> ClosableAccept:
-        if source_number(name, route):
-            context = replace(context, counters=self._counters.for_source(name))
+        if source_number(name, route) and self._slots.source_counters is not None:
+            context = replace(context, counters=self._slots.source_counters(name))
         name = name or source_name(route, 0)
         # Events of a topic have no sender who could get an error.
         can_reject = name not in self._subscriptions.sources

@@ -1,4 +1,4 @@
-"""Counters of the running bus: the interface for exporters, and the figures that `esb quality` reads from the store."""
+"""Counters of the running bus: the interface for exporters."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
 from esb.engine.delivery.lane_context import KeepAnswer
 from esb.engine.delivery.sender import SendWrapper
-from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
+from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance, IngressCounters
 from esb.engine.metrics import Counters
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
@@ -54,6 +54,8 @@ class Slots(Struct, kw_only=True):
 
     counters: Counters
     """Counts messages and attempts. A feature wraps the counters that it finds here."""
+    source_counters: Callable[[str], IngressCounters] | None = None
+    """Returns the counters for the second or a later source of a route, by the source's name."""
     adapt_config: Callable[[Config], Config]
     """Changes each configuration that is loaded later in the way in which the first one was changed."""
     add_targets: Callable[[Config], Config] = lambda config: config

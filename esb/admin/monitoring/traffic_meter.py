@@ -19,7 +19,7 @@ Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
 
 class TrafficMeter:
     """Forwards every event to other counters. `failing_since` has the first failure of each target after its last
-    success."""
+    success, `failed_attempts` its failures since the start."""
 
     def __init__(self, counters: Counters, clock: Clock) -> None:
         self._counters = counters
@@ -30,6 +30,7 @@ class TrafficMeter:
         self._second = 0
         self._series: dict[str, dict[str, int]] = {}
         self.failing_since: dict[str, float] = {}
+        self.failed_attempts: Counter[str] = Counter()
         self.duplicate, self.refused = counters.duplicate, counters.refused
         self.ended, self.stalled = counters.ended, counters.stalled
 
@@ -49,6 +50,7 @@ class TrafficMeter:
 
     def failed(self, route: str, target: str, kind: str, /) -> None:
         self._present()["failed", route, target] += 1
+        self.failed_attempts[target] += 1
         self.failing_since.setdefault(target, self._now())
         self._counters.failed(route, target, kind)
 

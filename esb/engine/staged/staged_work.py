@@ -32,7 +32,7 @@ class StagedWork:
         cluster: Cluster,
         recheck: asyncio.Event,
     ) -> None:
-        self._context = context
+        self.context = context
         self._recheck = recheck
         self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
         notify = self.splitter.notify
@@ -50,7 +50,7 @@ class StagedWork:
         tasks.start(self._wake_all_on_recheck(), name="recheck of staged messages")
 
     async def _wake_all_on_recheck(self) -> None:
-        context = self._context
+        context = self.context
         while await self._recheck.wait():
             self._recheck.clear()
             for wakeup in (context.planning_wakeup, context.aggregation_wakeup, context.request_wakeup):
@@ -58,7 +58,7 @@ class StagedWork:
 
     def on_staged(self, message: NewMessage) -> None:
         """Wakes the tasks that continue a message which has just been stored."""
-        self._context.wake_for(stages_of([message]))
+        self.context.wake_for(stages_of([message]))
 
     @property
     def is_idle(self) -> bool:

@@ -15,6 +15,7 @@ from esb.admin.api.merge_rules import (
     Identity,
 )
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedCount, format_time
 from esb.admin.store import disk_usage
@@ -72,7 +73,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
     has_certificates = any(item.certificate for item in specs)
     incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
     return {
-        "failed": [{"name": name, "count": count} for name, count in bus.counters.failed_attempts.items()],
+        "failed": [{"name": name, "count": count} for name, count in bus.parts[TrafficMeter].failed_attempts.items()],
         "refused_logins": [{"name": name, "count": count} for name, count in bus.services.gate.refusals.items()],
         "volumes": [
             {"name": name, "hours": {str(at): n for at, n in hours.items()}} for name, hours in volumes.items()

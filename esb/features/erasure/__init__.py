@@ -1,4 +1,8 @@
-"""The endpoints for the data of one person: find, export and erase it, and legal holds."""
+"""The data of one person: find, export and erase it, or put it on a legal hold.
+
+`store/family.py` decides which messages belong to a person, and `erasures.py` removes them. The engine itself keeps
+held messages and sends no erased delivery. `commands.py` has `esb subject`.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +13,28 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.engine.bus import Bus
+
+NEEDS = ("caller_limits", "cluster", "replay")
+
+
+@hook
+def esb_open(bus: Bus) -> None:
+    """Adds three jobs. Pruning keeps all that a hold may cover, until the first job has listed its messages."""
+    from esb.features.erasure.erasures import Erasures, RunningParts
+    from esb.features.erasure.hold_comparison import HoldComparison
+
+    erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged)))
+    comparison = HoldComparison(bus.store, bus.cluster.membership)
+
+    bus.maintenance.add("legal holds", lambda: erasures.list_held(bus.config), before="pruning")
+    bus.maintenance.add("the legal holds of other nodes", comparison.check, before="pruning")
+    bus.maintenance.add("erasure", lambda: erasures.finish(bus.config), before="pruning")
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.erasure.endpoints import SUBJECT_ENDPOINTS
+    """Serves `/subject/...`."""
+    from esb.features.erasure.endpoints import ENDPOINTS
 
-    return SUBJECT_ENDPOINTS
+    return ENDPOINTS

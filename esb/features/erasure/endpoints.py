@@ -9,7 +9,7 @@ from esb.features.erasure import requests
 from esb.features.erasure.erasing import erase_subject, export_subject, find_subject
 from esb.features.erasure.holding import list_holds, place_hold, release_hold
 
-SUBJECT_ENDPOINTS: Final = (
+ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/find",

@@ -19,19 +19,20 @@ PROBLEM_INTERVAL_S: Final = 30.0
 class HoldComparison:
     """A store without holds asks nobody."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, membership: Peers) -> None:
         self._store = store
+        self._membership = membership
         self._compared: tuple[set[str], set[str]] = (set(), set())
         self._due = -inf
         self._problem = ""
 
-    async def check(self, membership: Peers) -> None:
+    async def check(self) -> None:
         """Compares again when the holds or the members have changed. Raises EsbError while a node lacks a hold."""
-        members, now = set(membership.other_ids), self._store.clock.now()
+        members, now = set(self._membership.other_ids), self._store.clock.now()
         if not members or not (names := set(await self._store.read(read_held_routes))):
             return
         if (names, members) != self._compared or now >= self._due:
-            replies = (await membership.request("GET", "/subject/holds", b"{}")).replies
+            replies = (await self._membership.request("GET", "/subject/holds", b"{}")).replies
             self._problem = "; ".join(
                 f"node {node} lacks the legal hold {', '.join(sorted(lacking))}"
                 for node, (status, body) in sorted(replies.items())

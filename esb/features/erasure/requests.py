@@ -65,4 +65,4 @@ def require_store(control: ControlBus) -> tuple[Store, Erasures]:
     store = control.access.store
     if store is None:
         raise BusNotRunning("this request needs the store, which is read-only here")
-    return store, Erasures(store) if control.bus is None else control.bus.erasures
+    return store, Erasures(store) if control.bus is None else control.bus.parts[Erasures]

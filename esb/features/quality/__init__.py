@@ -1,11 +1,13 @@
-"""Figures about the quality of data: daily counts, field profiles, rejected messages, the canary's results.
+"""Data quality: how many messages of each route are bad, and how the messages change.
 
-Begin with `daily_figures.py`.
+`counters.py` and `daily_figures.py` count, `drift_detector.py` compares new messages with the usual ones, and
+`sender_digests.py` reports rejected messages to their senders. `commands.py` has `esb quality`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
@@ -13,10 +15,44 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.engine.bus import Bus
+    from esb.engine.slots import Setup
+
+
+@hook
+def esb_slots(setup: Setup) -> None:
+    """Counts duplicates and refusals on the way of a message: they leave no row in the store."""
+    from esb.features.quality.counters import QualityCounters
+
+    counters = setup.parts.add(QualityCounters(setup.slots.counters, setup.store))
+    setup.slots.counters = counters
+    setup.slots.source_counters = counters.for_source
+
+
+@hook
+@asynccontextmanager
+async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    """Adds three periodic jobs, and saves the last counts when the bus stops."""
+    from esb.features.quality.counters import QualityCounters
+    from esb.features.quality.drift_detector import DriftDetector
+    from esb.features.quality.sender_digests import SenderDigests
+
+    counters = bus.parts[QualityCounters]
+    digests = bus.parts.add(SenderDigests(bus.store, bus.clock, bus.inbound.acceptor_for_bus))
+    drift = bus.parts.add(DriftDetector(bus.staged.context, bus.planners.current))
+
+    bus.maintenance.add("data quality figures", counters.save)
+    bus.maintenance.add("sender digests", lambda: digests.send_due(bus.config))
+    bus.maintenance.add("changes in the messages", drift.check)
+    try:
+        yield
+    finally:
+        await counters.save()
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
+    """Serves `/quality` and `/quality/agree`."""
     from esb.features.quality.endpoints import ENDPOINTS
 
     return ENDPOINTS
@@ -24,6 +60,7 @@ def esb_endpoints() -> Sequence[Endpoint]:
 
 @hook
 def esb_status() -> StatusPart:
+    """Shows a route whose messages have changed as a problem."""
     from esb.admin.monitoring.status_part import StatusPart
     from esb.features.quality.endpoints import drift_problems
 

@@ -5,27 +5,24 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 
-from esb.engine.metrics import Counters, NullCounters
+from esb.engine.metrics import Counters
 from esb.engine.store.store import Store
 from esb.features.quality import daily_figures
 
 
-class QualityCounters(NullCounters):
+class QualityCounters:
     """Forwards every event, and counts duplicates and rejected messages for the store, which has no rows for them.
 
-    A killed process loses the counts since the last `save`, but no message. `failed_attempts` are counted for each
-    target since the start.
+    A killed process loses the counts since the last `save`, but no message.
     """
 
-    def __init__(self, counters: Counters) -> None:
+    def __init__(self, counters: Counters, store: Store) -> None:
         self._counters = counters
         self._pending: Counter[tuple[str, str]] = Counter()
-        self.failed_attempts: Counter[str] = Counter()
-        self.accepted = counters.accepted  # type: ignore[method-assign]  # the hot path has no second call
-        self.delivered = counters.delivered  # type: ignore[method-assign]
-        self.delivered_all = counters.delivered_all  # type: ignore[method-assign]
-        self.ended = counters.ended  # type: ignore[method-assign]
-        self.stalled = counters.stalled  # type: ignore[method-assign]
+        self._store = store
+        self.accepted, self.delivered = counters.accepted, counters.delivered  # the hot path has no second call
+        self.delivered_all, self.failed = counters.delivered_all, counters.failed
+        self.ended, self.stalled = counters.ended, counters.stalled
 
     def duplicate(self, route: str, /) -> None:
         self.count(route, daily_figures.DUPLICATE)
@@ -36,10 +33,6 @@ class QualityCounters(NullCounters):
             self.count(route, daily_figures.REFUSED)
         self._counters.refused(route, code)
 
-    def failed(self, route: str, target: str, kind: str, /) -> None:
-        self.failed_attempts[target] += 1
-        self._counters.failed(route, target, kind)
-
     def for_source(self, name: str) -> SourceCounters:
         """Counters for one of several sources of a route; its messages are also counted under the source's name."""
         return SourceCounters(self, name)
@@ -48,12 +41,12 @@ class QualityCounters(NullCounters):
         """Adds one to a figure of `esb quality`."""
         self._pending[name, entry] += 1
 
-    async def save(self, store: Store) -> None:
+    async def save(self) -> None:
         """Writes the counts to the store. Raises StoreError and keeps the counts for the next call."""
         pending, self._pending = self._pending, Counter()
         try:
             if pending:
-                await store.write(partial(daily_figures.add_counts, counts=pending))
+                await self._store.write(partial(daily_figures.add_counts, counts=pending))
         except BaseException:
             self._pending += pending
             raise

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final
 
+from esb.config.pseudonyms import load_key
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import read_step
@@ -42,14 +43,14 @@ MAX_SAMPLE_PARTS: Final = 1000
 
 class DriftDetector:
     """`planner` returns the planner of a route, which reads its messages. Values are stored as hashes made with
-    `key`."""
+    the key of the pseudonyms."""
 
-    def __init__(self, context: StageContext, planner: Callable[[str], Planner | None], key: bytes) -> None:
+    def __init__(self, context: StageContext, planner: Callable[[str], Planner | None]) -> None:
         self._context = context
         self._store = context.store
         self._clock = context.clock
         self._planner = planner
-        self._key = key
+        self._key = load_key(context.store.folder) or b""
         self._checked_row = 0
 
     async def check(self) -> None:

@@ -16,6 +16,7 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.features.quality import drift_detector as noticing
 from esb.features.quality import field_profile
+from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.endpoints import accept_drift, score_routes
 from esb.features.quality.field_profile import BLOCK_MESSAGES, LEARNING_MESSAGES, Baseline
 from esb.plugin.registry import load_plugins
@@ -85,7 +86,7 @@ async def send(bus: Harness, *bodies: Any) -> None:
     for body in bodies:
         await bus.send("orders", json.dumps(body))
     await bus.settled()
-    await bus.bus.drift_detector.check()
+    await bus.bus.parts[DriftDetector].check()
 
 
 async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_and_no_payload_is_kept(
@@ -136,6 +137,6 @@ async def test_the_rows_of_a_large_file_are_compared_with_those_of_the_file_befo
         for file in (f"id,amount,day,note\n{usual}", f"{header}\n" + f"{row}\n" * BLOCK_MESSAGES):
             await bus.send("orders", file)
             await bus.settled()
-            await bus.bus.drift_detector.check()
+            await bus.bus.parts[DriftDetector].check()
         drift = (await score_routes(control_of(bus), {}))["drift"]
         assert [new["name"] for route in drift for new in route["news"]] == news

@@ -11,6 +11,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.store_access import writable_access
 from esb.config.loader import load
 from esb.features.quality.commands import bad_share
+from esb.features.quality.drift_detector import DriftDetector
 from esb.features.quality.endpoints import score_routes
 from esb.features.quality.field_profile import Baseline, read_baselines
 from esb.plugin.registry import load_plugins
@@ -30,7 +31,7 @@ async def test_a_new_field_is_reported_when_all_messages_come_at_once(tmp_path):
     async with open_route(tmp_path, '{ read = "json" }') as bus:
         for number in range(240):
             await bus.send("a", json.dumps({"no": number} | ({"colour": "red"} if number == 210 else {})))
-        await bus.bus.drift_detector.check()
+        await bus.bus.parts[DriftDetector].check()
         assert list((await bus.bus.store.query(read_baselines))["a"].news) == ["body.colour is new"]
 
 

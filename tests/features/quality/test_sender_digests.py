@@ -15,7 +15,9 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError, EsbError
+from esb.features.quality.counters import QualityCounters
 from esb.features.quality.endpoints import score_routes
+from esb.features.quality.sender_digests import SenderDigests
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness
@@ -52,7 +54,7 @@ HOUR = 3600.0
 
 async def received_digests(bus: Harness) -> list[Any]:
     """The digests that the desk has received by now."""
-    await bus.bus.sender_digests.send_due(bus.bus.config)
+    await bus.bus.parts[SenderDigests].send_due(bus.bus.config)
     await bus.settled()
     return [json.loads(item.body) for item in bus.targets["desk"].received]
 
@@ -95,7 +97,7 @@ async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:
         bus.clock.advance(2 * HOUR)
         gone = replace(bus.bus.config, defaults=replace(bus.bus.config.defaults, digests="gone"))
         with pytest.raises(EsbError, match="the digest for x@example.org is not sent yet"):
-            await bus.bus.sender_digests.send_due(gone)
+            await bus.bus.parts[SenderDigests].send_due(gone)
         assert [digest["count"] for digest in await received_digests(bus)] == [1]
 
 
@@ -133,7 +135,7 @@ async def test_each_source_of_a_route_has_its_sender_its_digest_and_its_figures(
             accept = bus.bus.inbound.acceptor_for_worker("orders", name)
             for body in bodies:
                 await accept(Incoming(body=body.encode()))
-        await bus.bus.counters.save(bus.bus.store)  # the periodic job could come after the figures are read
+        await bus.bus.parts[QualityCounters].save()  # the periodic job could come after the figures are read
         clock.advance(2 * HOUR)
         assert {item["sender"]: item["count"] for item in await received_digests(bus)} == {
             "x@example.org": 1,
