@@ -85,24 +85,20 @@ async def _explain_body(
 ) -> Any:
     from esb.admin.access.redactor import Redactor
     from esb.admin.dry_run.explain import example_message, explain
-    from esb.admin.dry_run.replan import open_replanner
+    from esb.admin.dry_run.replan import open_watched_replanner
     from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock
-    from esb.plugin.watchdog import Watchdog
 
     async with _open_config_at(today, at) as config:
         if route not in config.routes:
             raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
-        clock, watchdog = SystemClock(), Watchdog(float(config.bus.step_timeout))
-        with watchdog.watching():
-            async with open_replanner(config, registry, clock, watchdog, {route}) as rerun:
-                message = example_message(
-                    route, body.read(), headers, clock.now(), Path(getattr(body, "name", "")).name
-                )
-                if steps:
-                    redactor = Redactor(config).with_pasted(message.body or b"", config)
-                    return await explain_steps(rerun, message, redactor)
-                return await explain(rerun, message)
+        clock = SystemClock()
+        async with open_watched_replanner(config, registry, clock, {route}) as rerun:
+            message = example_message(route, body.read(), headers, clock.now(), Path(getattr(body, "name", "")).name)
+            if steps:
+                redactor = Redactor(config).with_pasted(message.body or b"", config)
+                return await explain_steps(rerun, message, redactor)
+            return await explain(rerun, message)
 
 
 @asynccontextmanager

@@ -217,7 +217,7 @@ def _sent_body(sent: StoredDelivery, item: StoredItem) -> bytes:
     return body_file_of(item.store, sent.body_file).read(item.sent_sha256)
 
 
-def check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
+def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
     """Marks a trial as untried when it needs a configuration that does not run yet."""
     missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
     if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
@@ -235,6 +235,13 @@ class Planning(Struct, frozen=True):
     registry: Registry
     as_sent: bool = False
 
+    async def try_all(
+        self, items: Iterable[StoredItem], replanner: Replanner | None, mask: Mask, running: Config
+    ) -> list[DeliveryTrial]:
+        """Tries the items in a thread. The bus and the commands both plan a replay in this way."""
+        trials = await asyncio.to_thread(list, try_stored(items, replanner, mask, as_sent=self.as_sent))
+        return [_check_runs(trial, self.config, running) for trial in trials]
+
 
 async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
     """The trial of each item that still exists, in the same order."""
@@ -245,7 +252,7 @@ async def try_items(control: ControlBus, planning: Planning, items: Sequence[Sel
         some = list(group)
         try:
             async with control.past_configs.open_rerun(planning.config, route, planning.registry) as replanner:
-                trials += await asyncio.to_thread(list, try_stored(some, replanner, mask, as_sent=planning.as_sent))
+                trials += await planning.try_all(some, replanner, mask, bus.config)
         except ConfigUnavailable:
-            trials += await asyncio.to_thread(list, try_stored(some, None, mask, as_sent=planning.as_sent))
-    return [check_runs(trial, planning.config, bus.config) for trial in trials]
+            trials += await planning.try_all(some, None, mask, bus.config)
+    return trials

@@ -303,6 +303,17 @@ async def open_replanner(
         yield Replanner(config, planners, services.codec, watchdog)
 
 
+@asynccontextmanager
+async def open_watched_replanner(
+    config: Config, registry: Registry, clock: Clock, only: Collection[str] | None = None
+) -> AsyncIterator[Replanner]:
+    """Like `open_replanner`, with a watchdog of its own."""
+    watchdog = Watchdog(float(config.bus.step_timeout))
+    with watchdog.watching():
+        async with open_replanner(config, registry, clock, watchdog, only) as replanner:
+            yield replanner
+
+
 def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
     """These routes and the routes that their messages may enter, in the order of the configuration."""
     found = RouteGraph(config.routes, DIRECT_EDGES).paths(names)

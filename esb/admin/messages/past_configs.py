@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.applying import load_config
-from esb.admin.dry_run.replan import Replanner, load_definition, open_replanner
+from esb.admin.dry_run.replan import Replanner, load_definition, open_watched_replanner
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
@@ -32,7 +32,6 @@ from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry, load_plugins
-from esb.plugin.watchdog import Watchdog
 
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""
@@ -143,15 +142,11 @@ class PastConfigs(Struct, frozen=True):
         if self.bus is not None and config is self.bus.config:
             yield Replanner(config, self.bus.planners.all(), self.bus.services.codec, self.bus.watchdog)
             return
-        watchdog = Watchdog(float(config.bus.step_timeout))
-        with watchdog.watching():
-            try:
-                async with open_replanner(config, registry or self.registry, SystemClock(), watchdog, {route}) as rerun:
-                    yield rerun
-            except ConfigError as error:
-                raise ConfigUnavailable(
-                    f"configuration {config.hash[:12]} cannot be loaded any more: {error}"
-                ) from error
+        try:
+            async with open_watched_replanner(config, registry or self.registry, SystemClock(), {route}) as rerun:
+                yield rerun
+        except ConfigError as error:
+            raise ConfigUnavailable(f"configuration {config.hash[:12]} cannot be loaded any more: {error}") from error
 
     async def recall_cases(self, journey: Journey) -> Sequence[CaseDecision]:
         """The evaluated cases of a message with the results of their conditions, from the stored decisions. Empty when

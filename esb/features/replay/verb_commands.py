@@ -19,8 +19,7 @@ from click.core import ParameterSource
 from msgspec import Struct
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
-from esb.admin.dry_run.failed_deliveries import check_runs
-from esb.admin.request_parsing import KINDS, selection_command
+from esb.admin.request_parsing import KINDS, BadRequest, parse_selection, selection_command
 from esb.cli.client import call_api, load_reachable_config, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times, with_local_times
@@ -30,7 +29,9 @@ from esb.cli.output import CommandError, format_next, print_next, print_other_no
 from esb.cli.selection import change_fields, require_selection, run_action, selection_fields, selection_options
 from esb.cli.terminal import print_line
 from esb.cli.waiting_update import print_report, request_report
+from esb.clock import SystemClock
 from esb.config.model import Config
+from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import follow_replay, print_progress
 from esb.features.replay.trials import (
     DEFAULT_RATE,
@@ -46,12 +47,10 @@ from esb.features.replay.trials import (
     targets_of,
     trial_json,
 )
-from esb.plugin.registry import Registry
 from esb.redaction import printable
 
 if TYPE_CHECKING:
-    from esb.admin.dry_run.failed_deliveries import DeliveryTrial
-    from esb.engine.store.reader import Reader
+    from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -286,27 +285,14 @@ def _try_deliveries(
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
     """The selected deliveries of all stores on this machine, planned again, the oldest first; how many are missing
     because they were not kept; and the other nodes of the group."""
-    from esb.admin.request_parsing import BadRequest, parse_selection
     from esb.cli.offline_store import read_other_nodes
     from esb.cli.plan import silence_logging
-    from esb.engine.store.reader import open_reader
-    from esb.engine.store.sqlite.locations import find_stores
-    from esb.errors import ConfigError, StoreError
 
     try:
         parse_selection(request)
-        with _open_config(file, through) as (config, registry, running), silence_logging():
-            trials, unstored = [], 0
-            for store in find_stores(config.data_folder).values():
-                with open_reader(store, seconds=600.0) as reader:
-                    unstored += reader.query(count_unstored, request)
-                    trials += [
-                        check_runs(item, config, running)
-                        for item in asyncio.run(
-                            _read_trials(reader, store, config, registry, {**request, "through": through})
-                        )
-                    ]
-            others = read_other_nodes(config.data_folder)
+        with _open_planning(file, through) as (planning, running), silence_logging():
+            trials, unstored = asyncio.run(_try_stores(planning, running, request))
+            others = read_other_nodes(planning.config.data_folder)
     except (BadRequest, ConfigError) as error:
         raise CommandError(str(error), 2) from error
     except StoreError as error:
@@ -314,27 +300,30 @@ def _try_deliveries(
     return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others
 
 
-async def _read_trials(
-    reader: Reader, store: Path, config: Config, registry: Registry, request: Mapping[str, Any]
-) -> list[DeliveryTrial]:
-    from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
-    from esb.admin.dry_run.replan import open_replanner
-    from esb.clock import SystemClock
+async def _try_stores(
+    planning: Planning, running: Config, request: Mapping[str, Any]
+) -> tuple[list[DeliveryTrial], int]:
+    from esb.admin.dry_run.failed_deliveries import read_stored
+    from esb.admin.dry_run.replan import open_watched_replanner
     from esb.config.pseudonyms import build_mask
-    from esb.plugin.watchdog import Watchdog
+    from esb.engine.store.reader import open_reader
+    from esb.engine.store.sqlite.locations import find_stores
 
-    rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES + 1)]
-    stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
-    watchdog = Watchdog(float(config.bus.step_timeout))
-    with watchdog.watching():
-        async with open_replanner(config, registry, SystemClock(), watchdog) as rerun:
-            trials = try_stored(stored, rerun, build_mask(config), as_sent=request["through"] == "sent")
-            return await asyncio.to_thread(list, trials)
+    config, trials, unstored = planning.config, [], 0
+    async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
+        for store in find_stores(config.data_folder).values():
+            with open_reader(store, seconds=600.0) as reader:
+                unstored += reader.query(count_unstored, request)
+                rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES + 1)]
+                stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
+                trials += await planning.try_all(stored, replanner, build_mask(config), running)
+    return trials, unstored
 
 
 @contextmanager
-def _open_config(file: Path | None, through: str) -> Iterator[tuple[Config, Registry, Config]]:
+def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, Config]]:
     """The configuration that `--through` names, with its plugins, and the running one."""
+    from esb.admin.dry_run.failed_deliveries import Planning
     from esb.cli.running_config import open_planned_config, open_running_config
 
     check_through(through)
@@ -342,9 +331,9 @@ def _open_config(file: Path | None, through: str) -> Iterator[tuple[Config, Regi
     with open_running_config(file, config, registry) as running:
         if through.startswith("plan:"):
             with open_planned_config(through.removeprefix("plan:"), running, config, registry) as planned:
-                yield *planned, running.config
+                yield Planning(*planned), running.config
         else:
-            yield running.config, running.registry, running.config
+            yield Planning(running.config, running.registry, through == "sent"), running.config
 
 
 def _send(

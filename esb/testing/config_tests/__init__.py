@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.dry_run.explain import Explanation, example_message, explain
-from esb.admin.dry_run.replan import open_replanner
+from esb.admin.dry_run.replan import open_watched_replanner
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
@@ -22,7 +22,6 @@ from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.staged.store import aggregates
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
-from esb.plugin.watchdog import Watchdog
 from esb.testing.config_tests.coverage import Coverage
 from esb.testing.config_tests.crash import memory_folder
 from esb.testing.config_tests.expectations import check_expectations, redact_failures
@@ -131,11 +130,10 @@ async def dry_run_message(config: Config, registry: Registry, spec: TestSpec, bo
 
 async def _explain_test(config: Config, registry: Registry, spec: TestSpec) -> Explanation:
     """The routing decisions for the message of a test, as `esb explain` shows them."""
-    clock, watchdog = VirtualClock(), Watchdog(float(config.bus.step_timeout))
+    clock = VirtualClock()
     row = example_message(spec.route, given_body(config, spec), given_headers(spec), clock.now())
-    with watchdog.watching():
-        async with open_replanner(config, registry, clock, watchdog, {spec.route}) as rerun:
-            return await explain(rerun, row)
+    async with open_watched_replanner(config, registry, clock, {spec.route}) as rerun:
+        return await explain(rerun, row)
 
 
 def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
