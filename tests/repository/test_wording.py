@@ -23,12 +23,10 @@ USUAL_NAMES = {"tell", "look_up", "look_up_local"}
 ROWS_AND_COLUMNS = {
     "print_table", "table_options", "cursor_table", "DecisionTable", "_find_unused_tables", "TableConflict",
     "TABLES_ENDPOINTS", "TABLE_CHANGE", "_TABLE_ROW", "_has_table", "check_table_rights", "keep_tables",
-    "read_stored_tables", "stored_tables", "table_history", "table_lock", "find_table_uses", "body_table",
+    "read_stored_tables", "stored_tables", "find_table_uses", "body_table",
 }  # fmt: skip
 """Names of real tables that are used in many files."""
 FILES_WITH_TABLES = (
-    "esb/features/page/route.py",
-    "esb/features/page/site.py",
     "esb/features/tables/",
     "esb/config/sections/table_uses.py",
     "esb/config/sections/windows.py",
@@ -75,6 +73,7 @@ FIXED_NAMES = {
     "esb/features/cluster/endpoints.py": {"heard", "table"},
     "esb/admin/operation/targets.py": {"said"},
     "esb/features/page/configuration.py": {"table"},
+    "esb/features/replay/requests.py": {"table"},
     "esb/admin/request_types.py": {"table", "unheard"},
     # Names of tomlkit
     "esb/testing/config_tests/generated_faults.py": {"InlineTable", "Table", "inline_table", "table"},

@@ -1,4 +1,4 @@
-"""Replays: plans stored messages again, and sends the result at a rate."""
+"""Replays: plans stored messages again, and sends the result at a rate. Begin with `job.py`."""
 
 from __future__ import annotations
 

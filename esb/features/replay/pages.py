@@ -1,4 +1,5 @@
-"""The pages of a replay: the dry run with the form that starts it, and the progress with the button that stops it."""
+"""The pages of a replay: the dry run with the form that starts it, and the progress with the button that stops it.
+The page of a message gets the button that sends it again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoint that sends one message again."""
+"""Sends one message again: a delivered delivery, or a message that its route has dropped."""
 
 from __future__ import annotations
 

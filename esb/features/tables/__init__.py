@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from esb.engine.reload import ChangeSteps
     from esb.features.page.page_part import PagePart
 
-NEEDS = ("page", "replay", "drafts")
+NEEDS = ("page", "replay", "drafts", "canary")
 
 
 @hook

@@ -44,7 +44,8 @@ _DELIMITERS: Final = frozenset(",;\t|")
 
 
 def write_download(own: CsvFile, format: Format, rows: Sequence[Sequence[str]] | None = None) -> bytes:
-    """The table, or these rows under its header. Raises DecodeError."""
+    """The table, or these rows under its header. No cell is run as a formula, and an upload of the result has the
+    same rows. Raises DecodeError."""
     rows = [record.cells for record in own.rows] if rows is None else rows
     if format == "xlsx":
         with refusing_as_decode_error():
