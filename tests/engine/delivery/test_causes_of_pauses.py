@@ -6,10 +6,12 @@ from pathlib import Path
 
 from support.order_bus import open_bus, send
 from support.own_sentences import REASONS
+from support.small_configs import registry
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.part_activity import show_activity
-from esb.testing.harness import Harness, open_harness
+from esb.config.loader import load
+from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """
 esb = 1
@@ -37,10 +39,11 @@ async def test_the_pause_of_an_operator_is_no_open_circuit(tmp_path: Path) -> No
 
 
 async def test_an_open_circuit_is_one_after_a_restart(tmp_path: Path) -> None:
-    async with open_harness(CONFIG, folder=tmp_path) as bus:
+    config = load(write_config(tmp_path, CONFIG, {}), registry())
+    async with open_config_harness(config, registry(), tmp_path) as bus:
         bus.targets["erp"].answer("502")
         await send(bus)
-    async with open_harness(CONFIG, folder=tmp_path) as bus:
+    async with open_config_harness(config, registry(), tmp_path) as bus:
         assert (await count_open_circuits(bus), bus.bus.outbound.lanes["erp"].flow.pause.probe) == (1, 420)
 
 
