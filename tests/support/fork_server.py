@@ -6,6 +6,7 @@ process id, and at its end its exit code and processor time. A process is killed
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import gc
 import importlib
@@ -20,11 +21,29 @@ import sys
 import tempfile
 import time
 from contextlib import suppress
+from importlib.metadata import entry_points
 from pathlib import Path
 
 MAX_REQUEST_BYTES = 1 << 18
 SYS_PIDFD_OPEN = 434
-LIBRARIES = ["aio_pika", "jinja2", "jsonschema_rs", "lxml.etree", "re2", "rich.console", "tomlkit", "watchfiles"]
+LIBRARIES = [
+    "aio_pika",
+    "jinja2",
+    "jsonschema_rs",
+    "lxml.etree",
+    "re2",
+    "rich.console",
+    "tomlkit",
+    "uvloop",
+    "watchfiles",
+]
+USUAL_ROUTES = """[target.archive]
+file = "out/{message.id}"
+[route.orders]
+from = [{ http = "POST /orders" }, { file = "in" }]
+do = [{ read = "json" }, { write = "xml" }]
+to = ["erp", "archive"]
+"""
 
 
 def preload() -> None:
@@ -37,8 +56,20 @@ def preload() -> None:
             if not module.name.endswith(("main", "main__", "pytest_plugin")) and _is_common(module.name):
                 with suppress(ImportError):  # a command that needs the module meets the error itself
                     importlib.import_module(module.name)
+    _fill_caches()
     gc.freeze()
     gc.enable()
+
+
+def _fill_caches() -> None:
+    """The first load of a configuration reads the metadata of all packages, and resolves the types of all options."""
+    from support.small_configs import BEGIN, found
+
+    from esb.plugin import registry
+
+    installed, path = registry.entry_points(group="esb"), sys.path[1:]
+    registry.entry_points = lambda group: installed if sys.path == path else entry_points(group=group)
+    found(BEGIN + USUAL_ROUTES)
 
 
 def _is_common(name: str) -> bool:
@@ -130,8 +161,26 @@ def become(arguments: list[str], folder: str, environment: dict[str, str], files
             runpy.run_path(script, run_name="__main__")
 
 
+def skip_finalization(codes: list[object]) -> None:
+    """Ends a fork after its threads and its other exit handlers. Freeing all modules would copy every page of the
+    server, which costs four times as much as a usual command. After an uncaught error Python ends as always."""
+    match codes:
+        case [int() | None as code]:
+            with suppress(OSError, ValueError):
+                sys.stdout.flush()
+                sys.stderr.flush()
+                os._exit(code or 0)
+
+
 if __name__ == "__main__":
+    exit_codes: list[object] = []
+    atexit.register(skip_finalization, exit_codes)  # the first handler runs last
     server = socket.socket(fileno=int(sys.argv[1]))
     sys.executable = str(Path(server.getsockname()).with_name("forked-python"))  # for workers and `esb plan`
     preload()
-    become(*serve(server))
+    try:
+        become(*serve(server))
+        sys.exit(0)
+    except SystemExit as end:
+        exit_codes.append(end.code)
+        raise
