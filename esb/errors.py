@@ -84,6 +84,7 @@ class MessageError(EsbError):
     """
 
     code = "M200"
+    after: Any = None  # see `Invalid`
     admin_status = 422
 
     def __init__(

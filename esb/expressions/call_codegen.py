@@ -18,7 +18,7 @@ from esb.expressions.time_functions import GETTERS
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE, choose_function
 from esb.message.absent_list import is_list_of
-from esb.message.item_scope import ONE_ITEM
+from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
 
 
@@ -77,7 +77,7 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
 
 def _with_list_of_one(call: Any, use: ListUse, scope: Any, meter: Any, value: Any, *others: Any) -> Any:
     """Calls a function that takes a text or a list. A single XML element may stand for a list."""
-    is_element = type(value) is not list and TREE_RULES[getattr(scope, "format", "")].xml
+    is_element = type(value) is not list and TREE_RULES[body_scope(scope).format].xml
     return call(scope, meter, as_list(scope, value, use) if is_element else value, *others)
 
 

@@ -17,6 +17,7 @@ from esb.expressions.suggestions import did_you_mean, is_money
 from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select
 from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
+from esb.message.item_scope import body_scope
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES
 from esb.redaction import is_secret
@@ -89,7 +90,7 @@ class ErrorMapper:
     def _of_several_messages(self, error: LazyMissingField, scope: Mapping[str, Any]) -> ExpressionError:
         """The error for a field of one message in a body of several, which must not pass as a missing field. An
         expression that reads the list of messages is meant for both kinds of body."""
-        rules = TREE_RULES[getattr(scope, "format", "")]
+        rules = TREE_RULES[body_scope(scope).format]
         messages = rules.messages_of(error.owner, error.field) if type(error.field) is str else None
         if messages is None or re.search(rf"body\W{{1,3}}{re.escape(rules.messages)}\b", self._text):
             return error

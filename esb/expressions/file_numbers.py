@@ -11,6 +11,7 @@ from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
+from esb.message.item_scope import BodyScope, body_scope
 
 Mark = Literal["", ".", ","]
 """The decimal mark. "" means that none is declared: a point, unless it could also separate thousands."""
@@ -57,9 +58,9 @@ def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
     """`decimal(x)` and `decimal(text, ",")`. The scope knows the decimal mark of the file that was read."""
     if mark is not None or type(value) is not str:
         return decimal(value, mark)
-    if value[-4:-3] != "." and not getattr(scope, "decimal_mark", ""):
+    if value[-4:-3] != "." and not body_scope(scope).decimal_mark:
         return read_decimal(value)  # the usual case: no file, and nothing that looks like thousands
-    number: Decimal = _read(scope, value, read_decimal)
+    number: Decimal = _read(body_scope(scope), value, read_decimal)
     return number
 
 
@@ -70,12 +71,12 @@ def of_file(call: Callable[..., Any]) -> Callable[..., Any]:
 
 def double_of_file(scope: Any, value: Any) -> float:
     """`double(x)`."""
-    return float(_read(scope, value, to_double)) if type(value) is str else to_double(value)
+    return float(_read(body_scope(scope), value, to_double)) if type(value) is str else to_double(value)
 
 
-def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
+def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
     """Reads as `cell_number` does. A text that is no number of the file can come from a lookup, or be computed."""
-    mark: Any = getattr(scope, "decimal_mark", "")
+    mark: Any = scope.decimal_mark
     if not mark:
         if text[-4:-3] == "." and _is_copied_thousands(scope, text):
             reason = 'can have thousands or a fraction; convert it in the map, or write decimal(x, ",") or "."'
@@ -89,12 +90,12 @@ def _read(scope: Any, text: str, convert: Callable[[str], Any]) -> Any:
         raise UnreadableValue(text, reason) from None
     if number is None and mark == "?" and "," in text and cell_number(text.strip(), ",") is not None:
         raise UnreadableValue(text, 'is not a number; for a decimal comma write decimal = "," in the read step')
-    if mark == "," and "." in text and "," not in text and hasattr(scope, "has_cell"):
+    if mark == "," and "." in text and "," not in text:
         _check_point(scope, text.strip(), is_thousands=number is not None)
     return convert(text if number is None else str(number))
 
 
-def _check_point(scope: Any, text: str, *, is_thousands: bool) -> None:
+def _check_point(scope: BodyScope, text: str, *, is_thousands: bool) -> None:
     """Refuses a cell such as 1.25 in a file with a decimal comma, whose 1.125 would be misread. Also refuses a 1.125
     that was made of the cell 1,125."""
     if not is_thousands and _ungrouped_number(text) is None:
@@ -107,7 +108,7 @@ def _check_point(scope: Any, text: str, *, is_thousands: bool) -> None:
         raise UnreadableValue(text, reason)
 
 
-def _is_copied_thousands(scope: Any, text: str) -> bool:
+def _is_copied_thousands(scope: BodyScope, text: str) -> bool:
     """Whether a map has copied a text such as 1.234 from a file that may have a decimal comma."""
-    is_unclear = hasattr(scope, "mark_of_copy") and _THOUSANDS_OR_FRACTION.fullmatch(text.strip())
+    is_unclear = _THOUSANDS_OR_FRACTION.fullmatch(text.strip())
     return bool(is_unclear) and scope.mark_of_copy(text) in (",", "?")

@@ -14,7 +14,7 @@ from esb.expressions.format_rules import Rule
 from esb.expressions.values import Optional
 from esb.message.absent_list import find_similar_name, is_list_of
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute, operand_text
-from esb.message.item_scope import ONE_ITEM, full_names
+from esb.message.item_scope import ONE_ITEM, body_scope, full_names
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES, TreeRules
 from esb.message.value_rules import has_no_value
@@ -65,7 +65,7 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
         return _without_items(scope, value, use, use.rule)
     if use.in_format_1 is not None:
         return use.in_format_1(scope, value)
-    rules = TREE_RULES[getattr(scope, "format", "")]
+    rules = TREE_RULES[body_scope(scope).format]
     if type(value) is Optional:
         return Optional(True, as_list(scope, value.value, use)) if value.has_value else value
     if use.kind == "size" and not rules.numbered and use.names[:1] == ("local",) and _may_be_components(value):
@@ -95,7 +95,7 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
 def _without_items(scope: Any, value: Any, use: ListUse, rule: Rule) -> Any:
     """A field without a value has no items. In format 1 an empty element is one item."""
     if rule.is_new:
-        is_text = use.kind == "size" and type(value) is str and not TREE_RULES[getattr(scope, "format", "")].xml
+        is_text = use.kind == "size" and type(value) is str and not TREE_RULES[body_scope(scope).format].xml
         return "" if is_text else []
     found = as_list(scope, value, replace(use, rule=None))
     if type(found) is list and found:
@@ -216,7 +216,7 @@ def _is_one_object(value: dict[Any, Any], use: ListUse) -> bool:
 def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -> list[Any]:
     """Returns the list for a path whose last name, at `offset` or behind it, is missing. Raises the error for any other
     fault, and in a format that writes empty lists."""
-    rules, name = TREE_RULES[getattr(scope, "format", "")], (full_names(scope, use.names) or use.names)[-1]
+    rules, name = TREE_RULES[body_scope(scope).format], (full_names(scope, use.names) or use.names)[-1]
     if getattr(error, "field", None) != name or error.offset < offset:
         raise error
     owner = error.owner  # type: ignore[attr-defined]  # a missing field has both
@@ -260,7 +260,7 @@ def _is_empty_list(rules: TreeRules, names: tuple[str, ...], use: ListUse) -> bo
 def refuse_several(scope: Any, body: Any, name: Any, known: Collection[str]) -> None:
     """Raises ExpressionError when a body of several messages is asked for a name of one. None stands for all names.
     An expression that reads a name of the envelope (`known`) is meant for such a body."""
-    rules = TREE_RULES[getattr(scope, "format", "")]
+    rules = TREE_RULES[body_scope(scope).format]
     if rules.of_message is None or type(body) is not dict or rules.messages in known:
         return
     if name is None:

@@ -14,6 +14,7 @@ from esb.expressions.syntax_tree import Index, Select, Selector
 from esb.expressions.tree_access import KeyAbsent, is_bare_element, list_index, position_owner, unwrap_optional
 from esb.message.absent_list import find_similar_name
 from esb.message.element_text import TEXT_KEY
+from esb.message.item_scope import body_scope
 from esb.message.path_choice import PathChoice
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES
@@ -76,7 +77,7 @@ class ComputedChoice(NamedTuple):
 
     def chosen(self, scope: Any, meter: Meter, values: Sequence[Any], *, numbered: bool) -> list[Any]:
         """The matches among the items of these values."""
-        mark = getattr(scope, "decimal_mark", "")
+        mark = body_scope(scope).decimal_mark
         wanted = key_of(unwrap_optional(self.value), mark)
         keys_of = partial(self.choice.keys_of, decimal_mark=mark, numbered=numbered)
         if self.choice.negated:
@@ -95,7 +96,7 @@ class ComputedChoice(NamedTuple):
 def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> list[Any]:
     """The values that the steps lead to. A step is a name, an index or a choice. Items that lack a name are left
     out. Raises KeyAbsent when all lack it, unless it names a list and no similar name is there."""
-    rules, values = TREE_RULES[getattr(scope, "format", "")], [unwrap_optional(start)]
+    rules, values = TREE_RULES[body_scope(scope).format], [unwrap_optional(start)]
     for at, step in enumerate(steps):
         if isinstance(step, PathChoice):
             items = _charged_items(meter, values, numbered=rules.numbered)
@@ -129,7 +130,7 @@ def _charged_items(meter: Meter, values: Sequence[Any], *, numbered: bool) -> li
 
 
 def _chosen(scope: Any, items: Sequence[Any], choice: PathChoice, *, numbered: bool) -> list[Any]:
-    mark = getattr(scope, "decimal_mark", "")
+    mark = body_scope(scope).decimal_mark
     return [item for item in items if choice.matches_key(item, mark, numbered=numbered)]
 
 

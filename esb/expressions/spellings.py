@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, date, datetime, tzinfo
+from datetime import date, datetime, tzinfo
 from decimal import Decimal
 from typing import Any, Final
 
@@ -11,6 +11,7 @@ from esb.expressions.conversions import to_decimal
 from esb.expressions.file_numbers import cell_number, decimal_of_file
 from esb.expressions.operators import UnreadableValue
 from esb.message.days import as_day_or_time, moment_in
+from esb.message.item_scope import body_scope
 
 _MAY_BE_NUMBER: Final = re.compile(r"\s*[-+\u2212]?[.,]?\d[\d.,' eE+-]{0,60}\s*")
 _TRUTHS: Final = {"true": True, "false": False}
@@ -73,11 +74,9 @@ def moment_of(scope: Any, value: date) -> datetime:
 
 def zone_of_scope(scope: Any) -> tzinfo:
     """The time zone of the bus. Plain variables, which are no message, have UTC."""
-    zone: tzinfo = getattr(scope, "zone", UTC)
-    return zone
+    return body_scope(scope).zone
 
 
 def mark_of_scope(scope: Any) -> str:
     """The decimal mark of the file that was read, also after a map; "" for other messages."""
-    mark: str = getattr(scope, "key_mark", "") or getattr(scope, "decimal_mark", "")
-    return mark
+    return body_scope(scope).key_mark

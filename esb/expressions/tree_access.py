@@ -11,6 +11,7 @@ from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, KeyedMap, Optional, describe_value
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute
+from esb.message.item_scope import body_scope
 from esb.message.positions import numbered_parts
 from esb.message.tree_rules import TREE_RULES
 from esb.redaction import shown
@@ -67,7 +68,7 @@ def is_bare_element(operand: Any, key: Any) -> bool:
 
 def position_owner(scope: Any, operand: Any) -> Any:
     """The value in which a field's number is looked up. It is the operand itself, unless the format has positions."""
-    if not TREE_RULES[getattr(scope, "format", "")].numbered:
+    if not TREE_RULES[body_scope(scope).format].numbered:
         return operand
     if type(operand) is Optional and operand.has_value:
         return Optional(True, numbered_parts(operand.value))
@@ -147,7 +148,7 @@ def refuse_repeated(scope: Any, value: Any, place: str, others: Any) -> None:
     """Raises ExpressionError when XML elements of one name, or the repetitions of a numbered field, are compared with
     single values: they would never be equal. Null and "" among the `others` only ask whether there is content. None
     stands for any values."""
-    rules = TREE_RULES[getattr(scope, "format", "")]
+    rules = TREE_RULES[body_scope(scope).format]
     if type(value) is not list or not value or not (rules.xml or rules.numbered):
         return
     texts = [element_text(other) for other in others] if isinstance(others, (list, tuple, Mapping)) else []

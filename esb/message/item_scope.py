@@ -1,37 +1,100 @@
-"""The variables of an expression that is evaluated for one item of a list."""
+"""Scopes: the variables of an expression over a body, or over one item of a list."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, tzinfo
 from typing import Any, Final
 
 ONE_ITEM: Final = "[]"
 """Stands for an index among the names of a path."""
 
 
-class ItemScope(dict[str, Any]):
+class BodyScope(dict[str, Any]):
+    """Variables that know how their body was read. This class has the answers for plain variables, which are no
+    message; `MessageScope` describes the members."""
+
+    __slots__ = ()
+
+    @property
+    def format(self) -> str:
+        return ""
+
+    @property
+    def zone(self) -> tzinfo:
+        return UTC
+
+    @property
+    def decimal_mark(self) -> str:
+        return ""
+
+    @property
+    def key_mark(self) -> str:
+        return self.decimal_mark
+
+    def has_cell(self, text: str) -> bool:
+        return False
+
+    def refuses_foreign(self, text: str) -> bool:
+        return False
+
+    def mark_of_copy(self, text: str) -> str:
+        return ""
+
+
+class FileScope(BodyScope):
+    """A scope that knows only the decimal mark of a file."""
+
+    __slots__ = ("_decimal_mark",)
+
+    def __init__(self, decimal_mark: str) -> None:
+        self._decimal_mark = decimal_mark
+
+    @property
+    def decimal_mark(self) -> str:
+        return self._decimal_mark
+
+
+class InnerScope(dict[str, Any]):
+    """Adds variables to the scope `base`, and has its attributes."""
+
+    __slots__ = ("base",)
+    base: Mapping[str, Any]
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.base, name)
+
+
+_PLAIN: Final = BodyScope()
+
+
+def body_scope(scope: object) -> BodyScope:
+    """The outermost scope. Plugins may evaluate an expression with any mapping."""
+    if isinstance(scope, BodyScope):
+        return scope
+    return body_scope(scope.base) if isinstance(scope, InnerScope) else _PLAIN
+
+
+class ItemScope(InnerScope):
     """`item`, and all variables of the outer scope. `item_names` are the names of the path that the item comes from.
 
     `memo` keeps what is the same for all items, and `origins` has the paths of the named values. Both are those of the
     outer scope unless they are set."""
 
-    __slots__ = ("_outer", "item_names", "memo", "origins")
+    __slots__ = ("item_names", "memo", "origins")
     memo: dict[Any, Any]
     origins: Mapping[str, tuple[str, ...]]
 
     def __init__(self, outer: Mapping[str, Any], item: Any, item_names: tuple[str, ...] = ()) -> None:
         super().__init__(item=item)
-        self._outer = outer
+        self.base = outer
         self.item_names = item_names
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._outer, name)
-
     def __missing__(self, name: str) -> Any:
-        return self._outer[name]
+        return self.base[name]
 
     def get(self, name: str, default: Any = None) -> Any:
-        return self[name] if name in self else self._outer.get(name, default)
+        return self[name] if name in self else self.base.get(name, default)
 
 
 def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:

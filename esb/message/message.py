@@ -16,6 +16,7 @@ from esb.errors import MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import without_variables
 from esb.message.exchange import Exchange
+from esb.message.item_scope import BodyScope
 from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
@@ -298,7 +299,7 @@ def _constant(value: Any, item: Any) -> Any:
     return value
 
 
-class MessageScope(dict[str, Any]):
+class MessageScope(BodyScope):
     """The variables that an expression over one message can use. Rarely used ones are computed on first access."""
 
     __slots__ = ("_cells", "_format", "_grouped", "_message", "_zone")

@@ -10,13 +10,14 @@ from support.expression_scope import ENVIRONMENT, SCOPE, error, finding, value
 
 from esb.errors import BudgetExceeded, MissingField
 from esb.expressions import Environment
+from esb.message.item_scope import BodyScope
 
 
-class XmlScope(dict[str, Any]):
+class XmlScope(BodyScope):
     format = "xml"
 
 
-class CommaScope(dict[str, Any]):
+class CommaScope(BodyScope):
     decimal_mark = ","
 
 

@@ -14,13 +14,14 @@ from esb.config.tools.affected_routes import affected_routes
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions import Environment
 from esb.message.config_format import FORMATS, ConfigFormat
+from esb.message.item_scope import BodyScope
 from esb.redaction import Secrets
 
 FOX = "The quick brown fox jumps over the lazy dog"
 FOX_SIGNATURE = "f7bc83f430538424b13298e6aa6fb143ef4d59a14946175997479dbc2d1a3cd8"
 
 
-class CommaScope(dict[str, Any]):
+class CommaScope(BodyScope):
     decimal_mark = ","
 
 

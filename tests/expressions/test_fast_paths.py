@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 from decimal import Decimal
-from typing import Any
 
 import pytest
 from support.expression_scope import ENVIRONMENT, value
 
 from esb.errors import ExpressionError
+from esb.message.item_scope import BodyScope
 
 DICE = random.Random(19)
 VALUES = [
@@ -19,7 +19,7 @@ VALUES = [
 ]
 
 
-class Scope(dict[str, Any]):
+class Scope(BodyScope):
     decimal_mark = ""
 
 

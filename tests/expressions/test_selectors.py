@@ -10,6 +10,7 @@ import pytest
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import Environment, ExpressionProblems
 from esb.message.config_format import ConfigFormat
+from esb.message.item_scope import BodyScope
 
 BODY = {
     "Party": [
@@ -27,7 +28,7 @@ BODY = {
 }
 
 
-class Scope(dict[str, Any]):
+class Scope(BodyScope):
     format = ""
     decimal_mark = ""
 

@@ -15,6 +15,7 @@ from esb.expressions import NONE, Environment, ExpressionProblems, value_compari
 from esb.expressions.operators import Meter
 from esb.expressions.value_comparisons import equal_values, ordering
 from esb.message.config_format import ConfigFormat
+from esb.message.item_scope import BodyScope
 from esb.message.message import Headers
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -33,7 +34,7 @@ HUNDREDS = [
 NO_VALUES = [ABSENT, None, "", "  ", "\n", {"@xsi:nil": "true", "#text": None}, {"@unit": "EUR", "#text": ""}]
 
 
-class Scope(dict):
+class Scope(BodyScope):
     zone = BERLIN
     decimal_mark = ""
 

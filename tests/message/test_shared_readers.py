@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from decimal import Decimal
-from types import SimpleNamespace
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -19,6 +18,7 @@ from esb import DateFormat, cell_value
 from esb.config.contracts.value_types import from_text
 from esb.config.key_files import parse_expiry
 from esb.expressions.file_numbers import decimal_of_file
+from esb.message.item_scope import FileScope
 from esb.message.masking import Mask
 
 
@@ -33,7 +33,7 @@ def test_decimal_reads_each_number_as_types_does(text: str, mark: Any) -> None:
         number = cell_value(text, "decimal", mark, ";")
     except ValueError:
         return
-    assert number is None or decimal_of_file(SimpleNamespace(decimal_mark=mark or "?"), text) == number
+    assert number is None or decimal_of_file(FileScope(mark or "?"), text) == number
 
 
 def test_a_typographic_minus_is_read_and_a_separator_names_its_option() -> None:

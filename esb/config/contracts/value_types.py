@@ -11,8 +11,10 @@ from typing import Any, Final, Literal, NamedTuple
 from msgspec import Struct
 
 from esb.errors import ExpressionError
+from esb.expressions.cleansing import decimal
 from esb.expressions.date_functions import DateFunctions
 from esb.expressions.file_numbers import cell_number, decimal_of_file
+from esb.message.item_scope import FileScope
 from esb.message.scalar_format import read_moment
 
 Kind = Literal["text", "int", "decimal", "boolean", "date", "timestamp", "list", "map"]
@@ -127,8 +129,8 @@ class Reading(NamedTuple):
         if "e" in text.lower():
             raise ValueError
         if self.decimal_mark == "," and not self.is_changed:
-            return decimal_of_file(self, text.replace("\u2212", "-"), ",")
-        return decimal_of_file(self, text)
+            return decimal(text.replace("\u2212", "-"), ",")
+        return decimal_of_file(FileScope(self.decimal_mark), text)
 
     def is_unclear(self, value: Any) -> bool:
         """Whether a text such as 1.234 can have thousands or a fraction."""

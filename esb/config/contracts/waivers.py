@@ -49,10 +49,10 @@ def apply_waivers(error: MessageError, waivers: Sequence[Waiver]) -> tuple[list[
     """Applies waivers to an error. Returns the waivers that were used, and the error with the remaining problems, or
     None.
 
-    Only errors of a contract can be waived. They have the attribute `after`: the message that continues when all
+    Only errors of a contract can be waived. Their `after` is the message that continues when all
     problems are waived.
     """
-    if not waivers or getattr(error, "after", None) is None:
+    if not waivers or error.after is None:
         return [], error
     by_rule = {item.rule: item for item in waivers}
     rules = {problem: rule_name(problem.message, problem.place) for problem in error.errors}
@@ -64,4 +64,4 @@ def apply_waivers(error: MessageError, waivers: Sequence[Waiver]) -> tuple[list[
 def _remaining_error(error: MessageError, remaining: Sequence[Problem]) -> Invalid:
     more = f" (and {len(remaining) - 1} more)" if len(remaining) > 1 else ""
     message = f"breaks rules that are not waived: {remaining[0].place}: {remaining[0].message}{more}"
-    return Invalid(message, errors=remaining, place=remaining[0].place, after=getattr(error, "after", None))
+    return Invalid(message, errors=remaining, place=remaining[0].place, after=error.after)

@@ -16,30 +16,27 @@ from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
-from esb.message.item_scope import ONE_ITEM, ItemScope, full_names
+from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
 from esb.message.tree_rules import TREE_RULES
 from esb.message.value_rules import key_of
 
 Scope = Mapping[str, Any]
 
 
-class NamedScope(dict[str, Any]):
+class NamedScope(InnerScope):
     """One named value, and all variables of the outer scope. The value is computed when it is first read, and its error
     is raised wherever it is read. `names` is the path that it comes from."""
 
-    __slots__ = ("_base", "_compute", "_failure", "_name", "_outer", "memo", "origins")
+    __slots__ = ("_compute", "_failure", "_name", "_outer", "memo", "origins")
 
     def __init__(self, outer: Scope, name: str, compute: Callable[[Scope], Any], names: Names) -> None:
         self._outer = outer
-        self._base: Scope = outer._base if isinstance(outer, NamedScope) else outer
+        self.base = outer.base if isinstance(outer, NamedScope) else outer
         self._name = name
         self._compute = compute
         self._failure: Failure | None = None
         self.memo = memo_of(outer)
         self.origins: Mapping[str, Names] = {**getattr(outer, "origins", {}), name: full_names(outer, names)}
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._base, name)
 
     def __missing__(self, name: str) -> Any:
         value = self[name] = self._own_value() if name == self._name else self._outer[name]
@@ -139,7 +136,7 @@ def _evaluate_list(program: Program, scope: Scope) -> Any:
         names = _owner_of_absent_list(program.tree, error, scope)
         if names is None:
             raise
-        rules = TREE_RULES[getattr(scope, "format", "")]
+        rules = TREE_RULES[body_scope(scope).format]
         if error.field == rules.messages and rules.is_one_message(error.owner):
             return [error.owner]
         if similar := find_similar_name(str(error.field), error.owner, names[-1] if names else ""):

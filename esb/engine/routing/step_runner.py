@@ -321,7 +321,7 @@ class StepRunner:
             if remaining is None:
                 if context.listener is not None:
                     context.listener.on_waived(step, waived)
-                return (error.after,)  # type: ignore[attr-defined]  # set by contracts
+                return (error.after,)
             self._notify_error(context, step, message, remaining)
             return self._handle_bad_data(step, message, remaining, context)
         except PLUGIN_ERRORS as error:
@@ -392,7 +392,7 @@ class StepRunner:
                     "; ".join((first, *more)),
                     extra=about_message(message, "contract.warning", error.code),
                 )
-            return (getattr(error, "after", None) or message,)
+            return (error.after or message,)
         raise self.bad_data_error(error, outcome) from error
 
     def fill_option(self, option: str, text: KeyTemplate, scope: MessageScope) -> str:

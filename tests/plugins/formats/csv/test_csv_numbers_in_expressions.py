@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 from support import held_items
 
@@ -11,6 +9,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import UnreadableValue
+from esb.message.item_scope import FileScope
 from esb.testing.harness import open_harness
 
 CONFIGURATION = """
@@ -68,7 +67,7 @@ async def test_a_text_in_json_is_read_as_before() -> None:
 @pytest.mark.parametrize(("text", "has_hint"), [("1.234,50", True), ("9,5", True), ("many, more", False)])
 def test_a_decimal_comma_is_refused_with_the_option_that_reads_it(text: str, has_hint: bool) -> None:
     with pytest.raises(UnreadableValue) as caught:
-        decimal_of_file(SimpleNamespace(decimal_mark="?"), text)
+        decimal_of_file(FileScope("?"), text)
     assert ('decimal = ","' in str(caught.value)) == has_hint
 
 
