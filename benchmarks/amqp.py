@@ -194,7 +194,7 @@ async def bus(url: str, count: int, flight: int) -> float:
         began = time.perf_counter()
         async with open_bus(table, registry, counters=counting) as running:
             await counting.last.wait()
-            while await running.store.read_backlog() or not all(
+            while running.store.backlog.count_waiting() or not all(
                 lane.is_idle for lane in running.outbound.lanes.values()
             ):
                 await asyncio.sleep(0.001)

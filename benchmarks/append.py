@@ -52,7 +52,7 @@ async def drain(count: int) -> float:
                 )
             began = time.perf_counter()
             await bus.pauses.resume("target", "out")
-            while not bus.outbound.lanes["out"].is_idle or await bus.store.read_backlog():
+            while not bus.outbound.lanes["out"].is_idle or bus.store.backlog.count_waiting():
                 await asyncio.sleep(0.01)
             took = time.perf_counter() - began
         if (folder / "out" / "all.jsonl").read_bytes() != b"".join(lines):

@@ -110,7 +110,7 @@ async def accept(folder: Path, url: str, count: int, rate: float) -> dict[str, A
 
         await asyncio.gather(*(producer() for _ in range(PRODUCERS)))
         accepted = time.perf_counter() - began
-        while await bus.store.read_backlog():
+        while bus.store.backlog.count_waiting():
             await asyncio.sleep(0.005)
         took = time.perf_counter() - began
         usage = os.times()

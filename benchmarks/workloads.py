@@ -106,7 +106,7 @@ async def send(count: int, routes: int = 1) -> None:
 
 
 async def settled(bus: Bus) -> None:
-    while (await bus.store.read_backlog()) or not all(lane.is_idle for lane in bus.outbound.lanes.values()):
+    while bus.store.backlog.all_rows or not all(lane.is_idle for lane in bus.outbound.lanes.values()):
         await asyncio.sleep(0.005)
 
 
@@ -145,8 +145,8 @@ async def backlog(waiting: int, count: int) -> dict[str, object]:
             await send(count if not waiting else 1000)
             began = time.perf_counter()
             await bus.pauses.resume("target", "out")
-            left = sum(entry[0] for entry in (await bus.store.read_backlog()).values()) - count
-            while sum(entry[0] for entry in (await bus.store.read_backlog()).values()) > max(left, 0):
+            left = bus.store.backlog.all_rows - count
+            while bus.store.backlog.all_rows > max(left, 0):
                 await asyncio.sleep(0.005)
             took = time.perf_counter() - began
             memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000

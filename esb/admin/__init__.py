@@ -20,7 +20,7 @@ def esb_slots(setup: Setup) -> None:
     from esb.admin.monitoring.traffic_meter import TrafficMeter
 
     meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock))
-    setup.slots.counters, setup.store.on_counted = meter, meter.count_made
+    setup.slots.counters, setup.store.listeners.on_counted = meter, meter.count_made
 
 
 @hook

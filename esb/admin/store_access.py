@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
 from esb.admin.request_parsing import BusNotRunning
+from esb.admin.store.backup import back_up_open
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
@@ -81,7 +83,12 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
 def writable_access(store: Store) -> StoreAccess:
     """Full access to a store that is open in this process."""
     return StoreAccess(
-        node=store.node, query=store.query, act=store.write, bodies=store.bodies, backup=store.backup, store=store
+        node=store.node,
+        query=store.query,
+        act=store.write,
+        bodies=store.bodies,
+        backup=partial(back_up_open, store),
+        store=store,
     )
 
 
@@ -93,4 +100,4 @@ def open_read_access(data: Path) -> Iterator[StoreAccess]:
         async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
             return reader.query(call, *arguments, **options)
 
-        yield StoreAccess(node=reader.node()[0], query=query, bodies=BodyFiles(data / "bodies", durable=True))
+        yield StoreAccess(node=reader.node(), query=query, bodies=BodyFiles(data / "bodies", durable=True))

@@ -97,7 +97,7 @@ def read_other_nodes(data: Path) -> list[str]:
     own_stores: set[str] = set()
     for folder in find_stores(data).values():
         with open_reader(folder) as reader:
-            own_stores.add(reader.node()[0])
+            own_stores.add(reader.node())
             record_bytes = reader.query(handed_over.read_members)
         if record_bytes is not None:
             member_list = MemberList(Member("", ""))

@@ -170,9 +170,10 @@ class Bus:
         )  # fmt: skip
         self.maintenance = self._make_maintenance()
 
-        store.on_stored, store.on_delayed = relay.on_stored, relay.schedule
-        store.on_answer, store.on_responses = self.staged.request_reply.wake, stage.planning_wakeup.set
-        store.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
+        store.listeners.on_stored, store.listeners.on_delayed = relay.on_stored, relay.schedule
+        store.listeners.on_answer = self.staged.request_reply.wake
+        store.listeners.on_responses = stage.planning_wakeup.set
+        store.listeners.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
         store.set_slots(slots.on_settled, slots.prune)
         store.set_senders(Senders(self.replies))
 
@@ -204,7 +205,7 @@ class Bus:
         store, clock = self.store, self.clock
         jobs: dict[str, Job] = {
             "pruning": self._prune,
-            "retain.space": store.check_space,
+            "retain.space": store.maintenance.check_space,
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
@@ -214,7 +215,7 @@ class Bus:
 
     async def _prune(self) -> None:
         config = self.config
-        await self.store.run_maintenance(
+        await self.store.maintenance.run(
             retention_by_name(config), config.defaults.retain.space, source_id_lifetimes(config)
         )
 
@@ -328,12 +329,14 @@ async def open_bus(
             )
         )  # fmt: skip
         services = await stack.enter_async_context(
-            BusServices(config, registry, clock, checkpoint=store.checkpoint, message_status=store.sender_status)
+            BusServices(
+                config, registry, clock, checkpoint=store.sources.checkpoint, message_status=store.sources.sender_status
+            )
         )
         planners = PlanRegistry(config, registry, store, clock)
         slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them
         tasks = await stack.enter_async_context(watched_tasks())
-        services.checkpoint_writer, services.position_reader = store.save_checkpoint, store.positions
+        services.checkpoint_writer, services.position_reader = store.sources.save_checkpoint, store.sources.positions
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)

@@ -8,6 +8,7 @@ from collections import defaultdict
 
 from esb.config.model import Config
 from esb.engine.delivery.lane import Lane
+from esb.engine.store.outbox.ordering import apply_when_stuck
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import StoreError, describe
@@ -37,7 +38,7 @@ class LaneManager:
 
     async def _apply_when_stuck(self, lane: Lane) -> None:
         try:
-            await self._store.apply_when_stuck(lane.name, lane.spec.when_stuck)
+            await self._store.write(lambda transaction: apply_when_stuck(transaction, lane.name, lane.spec.when_stuck))
         except StoreError as error:
             log.warning(
                 "target %s: blocked deliveries stay blocked until the next start: %s", lane.name, describe(error)
@@ -71,6 +72,6 @@ def limit_backlogs(store: Store, config: Config) -> None:
     """Sets how much may wait for each target."""
     for target in config.targets.values():
         limit = target.backlog
-        store.set_backlog_limit(
+        store.backlog.set_limit(
             target.name, rows=None if limit is None else limit.rows, size=None if limit is None else limit.size
         )

@@ -19,8 +19,13 @@ from esb.engine.delivery.outbox_relay import OutboxRelay
 from esb.engine.lane_manager import LaneManager
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
-from esb.engine.store.records import StoredDelivery
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, replan_waiting
+from esb.engine.store.outbox import retarget
+from esb.engine.store.records import (
+    StoredDelivery,
+)
 from esb.engine.store.store import Store
+from esb.plugin.remote_steps import requested_route
 
 log = logging.getLogger("esb.delivery")
 
@@ -122,8 +127,30 @@ class Outbound:
                 continue
             known.add(old)  # deliveries that arrive meanwhile are moved next time
             ordered = lane.spec.order_by is not None
-            if self._store.has_waiting(old) and await self._store.move_deliveries(old, new, ordered=ordered):
+            if self._store.backlog.has_waiting(old) and await _move_deliveries(self._store, old, new, ordered):
                 self.wake([new])
-        parked = await self._store.park_unknown_targets([*known])
+        parked = await park_unknown_targets(self._store, known)
         if parked:
             log.error("%d deliveries are parked: their target was removed from the configuration", parked)
+
+
+async def _move_deliveries(store: Store, old: str, new: str, ordered: bool) -> int:
+    return await store.write_in_chunks(
+        lambda transaction, limit: retarget.move_deliveries(transaction, old, new, ordered, limit)
+    )
+
+
+async def park_unknown_targets(store: Store, known: Collection[str]) -> int:
+    """Parks the rows of targets that the configuration no longer has, with the reason no-target; returns how many.
+    Messages that were on their way to a removed step are planned anew."""
+    removed = [name for name in store.backlog.count_waiting() if name not in known and requested_route(name) is None]
+    return sum([await _park_target(store, name) for name in removed])
+
+
+async def _park_target(store: Store, target: str) -> int:
+    if target.startswith(KEY_OWNER_PREFIX):
+        await store.write_in_chunks(lambda transaction, limit: replan_waiting(transaction, target, limit))
+        return 0
+    return await store.write_in_chunks(
+        lambda transaction, limit: retarget.park_without_target(transaction, target, limit)
+    )

@@ -15,7 +15,7 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import Notice
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
-from esb.engine.store.outbox.engine_queries import past_pauses
+from esb.engine.store.pause_table import past_pauses, read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
@@ -62,7 +62,7 @@ class Pauses:
         self._restored: set[tuple[str, str]] = set()
         self._started = services.clock.now()
         self.clock_problem = ""
-        self.store: PauseStore = store
+        self.store: PauseStore = store.pauses
         self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
 
     def record_hang(self, owner: str, seconds: float) -> None:
@@ -82,7 +82,7 @@ class Pauses:
         scope, _, name = owner.partition(" ")
         reason = f"its code ran for {seconds} s and could not be stopped, so the process was ended"
         log.error("%s is paused: %s", owner, reason, extra={"component": owner})
-        await self._store.set_pause(scope, name, reason=reason, by="bus")
+        await self._store.pauses.set_pause(scope, name, reason=reason, by="bus")
         place.unlink()
 
     async def restore(self) -> None:
@@ -94,7 +94,7 @@ class Pauses:
             if lane.spec.paused is not None:
                 lane.flow.stop(Pause(lane.spec.paused, by="table"))
         await self._store.write(partial(restored_copy.pause_each, things=self._active_parts()))
-        for stored in await self._store.pauses():
+        for stored in await self._store.read(read_pauses):
             self._note_restored(stored)
             if stored.scope == "clock":
                 self.clock_problem = stored.reason
@@ -132,7 +132,7 @@ class Pauses:
 
     async def reload(self) -> None:
         """Reads the pauses again: a reload may bring back a target or a route that was paused."""
-        self._stored = {(stored.scope, stored.name): stored for stored in await self._store.pauses()}
+        self._stored = {(stored.scope, stored.name): stored for stored in await self._store.read(read_pauses)}
 
     def apply_config(self, config: Config, lanes: Mapping[str, Lane]) -> None:
         """Applies a new configuration with its new lanes. Pauses by an operator or by the bus stay; pauses of the
@@ -184,7 +184,7 @@ class Pauses:
         writes = []
         if scope == "bus":
             for held in sorted(self._restored):
-                writes.append(self._resume(*held, by=by, pause_store=self._store))
+                writes.append(self._resume(*held, by=by, pause_store=self._store.pauses))
                 if (notice := self.find_notice(*held)) is not None:
                     self.apply_notice(notice)
         else:
@@ -229,7 +229,7 @@ class Pauses:
             return
         if not notice.on:
             if self._is_paused(*key) and (spec.paused is None or notice.at > self._started):
-                self._resume(*key, by=notice.by, pause_store=self._store)
+                self._resume(*key, by=notice.by, pause_store=self._store.pauses)
         elif notice.automatic or notice.until is None or notice.until > self._services.clock.now():
             self._pause_by_notice(notice)
 
@@ -244,7 +244,7 @@ class Pauses:
         return any(state.paused for state in self._sources if state.route.name == name)
 
     def _pause_by_notice(self, notice: Notice) -> None:
-        self._store.set_pause(
+        self._store.pauses.set_pause(
             notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by, cause=notice.cause
         )
         if notice.scope == "route":
@@ -263,12 +263,12 @@ class Pauses:
     async def check_clock(self) -> None:
         """After a jump of the clock by more than an hour nothing expires and nothing is deleted until an operator
         confirms the time, or the configuration does. This also holds after further starts."""
-        jump = self._store.clock_jump
+        jump = self._store.start.clock_jump
         if abs(jump) > 3600 and self._config.bus.clock_jump == "hold":
             self.clock_problem = f"jumped by {jump:.0f} s"
-            await self._store.set_pause("clock", "", reason=self.clock_problem, by="bus")
+            await self._store.pauses.set_pause("clock", "", reason=self.clock_problem, by="bus")
         elif self.clock_problem and self._config.bus.clock_jump != "hold":
-            await self._store.clear_pause("clock", "", by="bus")
+            await self._store.pauses.clear_pause("clock", "", by="bus")
             self.clock_problem = ""
         if self.clock_problem:
             log.error("the clock %s while the bus was stopped: nothing expires", self.clock_problem)
@@ -278,14 +278,14 @@ class Pauses:
     def _suspend_expiry(self) -> None:
         """Passes to the store and the lanes whether the time is confirmed."""
         held = bool(self.clock_problem)
-        self._store.set_clock_unconfirmed(held)
+        self._store.maintenance.set_clock_unconfirmed(held)
         for lane in self._lanes.values():
             lane.settings.expiry_suspended = held
 
     def end_route_pause(self, state: SourceState) -> None:
         """The pause of a route has reached its end."""
         log.info("the pause of route %s has ended: %s", state.route.name, state.paused)
-        self._store.clear_pause("route", state.route.name, by=BY_TIME)
+        self._store.pauses.clear_pause("route", state.route.name, by=BY_TIME)
         self._set_route_pause(state.route.name, None, None)
 
     def _set_route_pause(self, route: str, reason: str | None, until: float | None) -> None:

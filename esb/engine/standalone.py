@@ -19,6 +19,7 @@ from esb.engine.peers import NodeReplies, Notice, RequestHandler, read_node_name
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.slots import Setup
 from esb.engine.store.outbox import handed_over
+from esb.engine.store.outbox.handed_over import reclaim
 from esb.engine.store.store import Store
 from esb.plugin.interfaces import Share
 
@@ -105,7 +106,7 @@ class StandaloneNode:
         decision on their idempotency key."""
         await self._store.write(handed_over.release_all)
         for target, queue in await self._store.query(handed_over.list_queues):
-            await self._store.reclaim(target, queue)
+            await reclaim_all(self._store, target, queue)
 
     async def start(self) -> None:
         """Starts nothing."""
@@ -128,7 +129,7 @@ class NoPeers:
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
-        self.set_pause, self.clear_pause = store.set_pause, store.clear_pause
+        self.set_pause, self.clear_pause = store.pauses.set_pause, store.pauses.clear_pause
         self._store = store
 
     def name_of(self, node: str) -> str:
@@ -152,3 +153,11 @@ class NoPeers:
 
     async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
         return NodeReplies({})
+
+
+async def reclaim_all(store: Store, target: str, holder: str | None = None, *, agreed: bool = False) -> int:
+    """Makes deliveries that the broker has for this target (in one of its queues) due again, with the same ids;
+    returns how many rows. `agreed`: a person has confirmed it."""
+    return await store.write_in_chunks(
+        lambda transaction, limit: reclaim(transaction, target, holder, limit, agreed=agreed)
+    )

@@ -20,7 +20,7 @@ from esb.cli.config_files import load_config
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.cli.status_problems import next_command
 from esb.engine.bus import open_bus
-from esb.engine.store.outbox import engine_queries
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.reader import open_reader
 
 pytestmark = pytest.mark.slow
@@ -211,9 +211,9 @@ async def test_a_pause_and_its_end_are_committed_before_they_are_confirmed(tmp_p
     async with open_bus(*load_config(tmp_path)) as bus:
         with open_reader(tmp_path / "var") as reader:
             await bus.pauses.pause("target", "out", "night")
-            assert len(reader.query(engine_queries.pauses)) == 1
+            assert len(reader.query(read_pauses)) == 1
             await bus.pauses.resume("target", "out")
-            assert not reader.query(engine_queries.pauses)
+            assert not reader.query(read_pauses)
 
 
 def test_a_restored_bus_accepts_nothing_until_it_is_resumed(

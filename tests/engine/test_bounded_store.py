@@ -22,6 +22,7 @@ from esb.engine.store import old_records, source_ids
 from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes
@@ -143,10 +144,10 @@ async def send_round(bus: Harness, name: str) -> None:
     bus.bus.outbound.wake()
     await bus.settled()
     bus.bus.parts[CallerCounts].count("route.orders", name, "", True)
-    await store.clear_pause("route", name)
-    await store.set_pause("route", str(int(name) + 1), reason="night")
+    await store.pauses.clear_pause("route", name)
+    await store.pauses.set_pause("route", str(int(name) + 1), reason="night")
     for half in "ab":
-        await store.save_definition(name + half, "table", b"rows of a lookup database")
+        await store.write(partial(save_definition, name=name + half, kind="table", body=b"rows of a lookup database"))
     await store.write(partial(write_side_records, name=name))
     await store.write(partial(edit_table, name=name))
     await hold_and_erase(bus, name)

@@ -11,7 +11,7 @@ from support.interchanges import HEAD, functional_ack, isa13, ship, shipping
 from support.ports import free_port
 from support.waiting import until
 
-from esb.admin.store.backup import restore
+from esb.admin.store.backup import back_up_open, restore
 from esb.auth.auths import new_key
 from esb.config.loader import load
 from esb.engine.store.counter_guards import DOUBT_KEY
@@ -64,7 +64,7 @@ async def test_the_first_start_of_a_restored_copy_stops_the_counters(tmp_path: P
     registry = load_plugins()
     config = load(write_config(tmp_path, shipping(), {}), registry)
     async with open_config_harness(config, registry, tmp_path / "first") as bus:
-        await bus.bus.store.backup(tmp_path / "backup")
+        await back_up_open(bus.bus.store, tmp_path / "backup")
     restore(tmp_path / "backup", tmp_path / "second" / "var", bus.clock.now())
     async with open_config_harness(config, registry, tmp_path / "second") as bus:
         assert b"they are from a copy" in await bus.bus.store.read(cursor_table.read, *DOUBT_KEY)

@@ -51,7 +51,7 @@ async def test_status_shows_a_failing_maintenance_job_for_as_long_as_it_fails(mo
 
     async with open_harness(CONFIG) as bus:
         with monkeypatch.context() as patch:
-            patch.setattr(bus.bus.store, "run_maintenance", lambda *rules: fails())
+            patch.setattr(bus.bus.store.maintenance, "run", lambda *rules: fails())
             assert await problems(bus) == ["pruning: no room"]
         assert await problems(bus) == []
 

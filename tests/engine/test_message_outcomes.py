@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from support.store_builders import read_backlog
 
 from esb.admin.store import message_queries
 from esb.engine.store.outbox.accounting import check_accounting_now
@@ -91,7 +92,7 @@ async def test_bad_data_is_refused_in_the_senders_language_and_nothing_is_stored
         assert refused.value.status == 422
         account = await bus.bus.store.query(check_accounting_now)
         assert account.balanced
-        assert await bus.bus.store.read_backlog() == {} or bus.targets["erp"].received == []
+        assert await read_backlog(bus.bus.store) == {} or bus.targets["erp"].received == []
 
 
 async def test_a_missing_field_makes_its_case_false_and_the_next_one_is_asked() -> None:

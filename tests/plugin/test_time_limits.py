@@ -190,7 +190,7 @@ async def test_a_part_that_spins_is_quarantined_by_itself_r18() -> None:
         assert (await bus.bus.staged.splitter.wait_planned(sent.id)).state == "split"
         await bus.settled()
         assert len(bus.targets["erp"].taken) == 2
-        (rejected,) = await bus.bus.store.rejected_parts(sent.id)
+        (rejected,) = await bus.bus.store.staged.rejected_parts(sent.id)
         assert "computed" in str(rejected)
 
 

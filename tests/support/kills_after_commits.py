@@ -24,7 +24,7 @@ async def deaths(
 ) -> list[tuple[Path, dict[str, bytes]]]:
     """The store after each commit as a kill would leave it, and the deliveries of the targets by then."""
     store, left = bus.bus.store, []
-    on_counted = store.on_counted
+    on_counted = store.listeners.on_counted
 
     def copy_store(entries: Mapping[Entry, int]) -> None:
         """The writer calls this after a commit, before it begins the next."""
@@ -34,9 +34,9 @@ async def deaths(
         save_file_numbers(place / "var")
         left.append((place, taken(bus, targets)))
 
-    store.on_counted = copy_store
+    store.listeners.on_counted = copy_store
     await until(lambda: sending.done() and bus.is_idle, pause=0)
-    store.on_counted = on_counted
+    store.listeners.on_counted = on_counted
     return left
 
 

@@ -75,7 +75,7 @@ async def command(folder: Path, *words: str) -> str:
 
 async def prune_after(bus: Harness, hours: int, space: int | None = None) -> None:
     bus.clock.advance(hours * HOUR_S)
-    await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config), space)
+    await bus.bus.store.maintenance.run(retention_by_name(bus.bus.config), space)
 
 
 async def count_rows(bus: Harness, table: str) -> int:

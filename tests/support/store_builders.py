@@ -12,7 +12,7 @@ from typing import Any
 from esb.clock import VirtualClock
 from esb.engine.store.opening import open_store
 from esb.engine.store.outbox.accounting import check_accounting_now, totals_balance
-from esb.engine.store.outbox.engine_queries import message_state, waiting_by_target
+from esb.engine.store.outbox.engine_queries import message_state, oldest_accepted, waiting_by_target
 from esb.engine.store.records import (
     Acceptance,
     AttemptRecord,
@@ -116,5 +116,11 @@ async def check_books(store: Store) -> None:
     assert await store.query(totals_balance)
     for kept, recount in _KEPT_COUNTS.items():
         assert sorted(rows_of(store.folder, kept)) == sorted(rows_of(store.folder, recount))
-    backlog = await store.read_backlog()
+    backlog = await read_backlog(store)
     assert {name: item[:2] for name, item in backlog.items()} == counted
+
+
+async def read_backlog(store: Store) -> dict[str, tuple[int, int, float | None]]:
+    """Rows and bytes that wait, and the time of the oldest, for each target that has any."""
+    counts = {name: (rows, store.backlog.size[name]) for name, rows in store.backlog.count_waiting().items()}
+    return await store.read(lambda db: {name: (*n, oldest_accepted(db, name)) for name, n in counts.items()})

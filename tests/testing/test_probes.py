@@ -129,7 +129,7 @@ async def test_probes_count_in_the_accounts_and_in_no_metric() -> None:
         await run_of(harness)
         gone = Retention(body=Duration(0), journey=Duration(0))
         for kept in ({}, {"orders": gone, "lines": gone}):
-            pruned = await harness.bus.store.run_maintenance(kept)
+            pruned = await harness.bus.store.maintenance.run(kept)
             assert bool(pruned.journeys) is bool(kept)
             status, account = await read_status(control, {}), await check_accounting(control, {})
             figures = {item["name"]: (item["accepted"], item["open"], item["states"]) for item in status["routes"]}

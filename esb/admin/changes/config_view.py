@@ -30,6 +30,7 @@ from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import Node, Value, effective_config, list_sections
 from esb.config.tools.graph import list_recipients
 from esb.engine.bus import Bus
+from esb.engine.store.outbox import engine_queries
 from esb.message.masking import Mask
 from esb.plugin.registry import is_unchanged
 from esb.redaction import HIDDEN, is_login_header
@@ -173,7 +174,7 @@ async def compare_earlier(control: ControlBus, request: EarlierRequest) -> Rollb
 
 
 async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
-    running = await bus.store.definition(bus.config.hash)
+    running = await bus.store.read(engine_queries.definition, bus.config.hash)
     with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
         earlier, _ = await config_versions.load_config(bus, snapshot)

@@ -26,7 +26,7 @@ from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.staged.store.aggregates import read_open_groups
 from esb.engine.store.journeys import DeliveryRow, MessageRow
-from esb.engine.store.outbox import engine_queries
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import StoredPause, is_slip
 
 
@@ -174,7 +174,7 @@ class Backlog:
 
     async def read_halts(self) -> Mapping[str, Halt]:
         """The halt of each target that accepts nothing now."""
-        pauses = {item.name: item for item in await self._query(engine_queries.pauses) if item.scope == "target"}
+        pauses = {item.name: item for item in await self._query(read_pauses) if item.scope == "target"}
         names = [*self._config.absent_targets, *self._config.targets]
         found = {name: await self._target_halt(name, pauses.get(name)) for name in names}
         return {name: halt for name, halt in found.items() if halt is not None}

@@ -129,7 +129,7 @@ async def _build_outcome(
         held_back = row.reason == NOT_SENT
         name = row.target if held_back else original_names.get(row.target, row.target)
         deliveries.append(replace(row, target=name, state="delivered" if held_back else row.state))
-        body = await bus.store.read_body(sent.body_id) if sent.content is None else sent.content
+        body = await bus.store.body_rows.read(sent.body_id) if sent.content is None else sent.content
         received.setdefault(name, []).extend(_list_attempts(deliveries[-1], sent, body))
     journey = await bus.store.query(read_journey, uid)
     assert journey is not None

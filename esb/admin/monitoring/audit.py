@@ -172,4 +172,4 @@ def _open_retired(folder: Path) -> _Store:
         return await asyncio.to_thread(read, call, *arguments, **options)
 
     with open_reader(folder) as reader:
-        return _Store(reader.node()[0], folder, query)
+        return _Store(reader.node(), folder, query)

@@ -33,7 +33,7 @@ class BacklogTrend:
 
     async def sample(self) -> None:
         """Remembers the present backlog."""
-        now, counts = self._clock.now(), self._store.count_waiting()
+        now, counts = self._clock.now(), self._store.backlog.count_waiting()
         self._samples.append((now, counts))
         peaks = self._peaks.setdefault(int(now // 60), {})
         peaks |= {target: count for target, count in counts.items() if count > peaks.get(target, 0)}
@@ -47,4 +47,4 @@ class BacklogTrend:
     def shrinkage_per_s(self, target: str) -> float:
         """Deliveries a second since the largest backlog of the last minute."""
         samples = [(at, counts.get(target, 0)) for at, counts in self._samples]
-        return shrinkage_per_s(samples, self._clock.now(), self._store.count_waiting().get(target, 0))
+        return shrinkage_per_s(samples, self._clock.now(), self._store.backlog.count_waiting().get(target, 0))

@@ -18,8 +18,8 @@ from esb.admin.request_types import ActivityRequest, LastAnswerRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, part_activity
 from esb.engine.delivery.lane import Lane
-from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
+from esb.engine.store.pause_table import read_pauses
 
 HOURS: Final = 24
 MAX_ATTEMPTS: Final = 10
@@ -104,7 +104,7 @@ async def show_activity(control: ControlBus, request: ActivityRequest) -> Activi
 
 async def _read_pause(control: ControlBus, scope: str, name: str) -> PauseJson | None:
     """The stored pause, unless its time is over."""
-    pauses = await control.query(engine_queries.pauses)
+    pauses = await control.query(read_pauses)
     pause = next((item for item in pauses if (item.scope, item.name) == (scope, name)), None)
     if pause is None or (pause.until is not None and pause.until <= control.current_time):
         return None

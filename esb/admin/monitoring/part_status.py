@@ -23,7 +23,8 @@ from esb.config.tools.graph import list_recipients
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
-from esb.engine.store.outbox import engine_queries, repairs
+from esb.engine.store.outbox import repairs
+from esb.engine.store.pause_table import read_pauses
 from esb.features.cluster.cluster_status import polling_nodes
 from esb.message.masking import mask
 
@@ -116,7 +117,7 @@ async def read_stored_figures(control: ControlBus) -> StoredFigures:
     return StoredFigures(
         {item.target: item for item in await control.query(message_queries.targets)},
         {item.route: item for item in await control.query(message_queries.routes)},
-        {(item.scope, item.name): item.reason for item in await control.query(engine_queries.pauses)},
+        {(item.scope, item.name): item.reason for item in await control.query(read_pauses)},
         await control.query(waiting_queries.retrying),
         await control.backlog.read_halts(),
     )

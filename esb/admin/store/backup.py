@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import sqlite3
@@ -23,6 +24,7 @@ from esb.engine.store.sqlite.open_checks import (
     disk_errors,
     find_store_cipher,
 )
+from esb.engine.store.store import Store
 from esb.errors import BodyDamaged, StoreCorrupt, StoreError
 
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"
@@ -36,6 +38,12 @@ class Restored(Struct, frozen=True):
     copied: CopyMark
     bodies: int
     balanced: bool
+
+
+async def back_up_open(store: Store, place: Path) -> None:
+    """Writes a consistent copy, bodies included, into a new folder while the bus runs. Raises StoreError."""
+    with store.bodies.locked():
+        await asyncio.to_thread(back_up, store.folder, place, store.clock.now())
 
 
 def back_up(folder: Path, place: Path, at: float) -> None:

@@ -89,7 +89,10 @@ class DeliveryBuilder:
             exchange=exchange,
         )
         if row.content is None:
-            load, stream = partial(self._store.read_body, row.body_id), partial(self._store.stream_body, row.body_id)
+            load, stream = (
+                partial(self._store.body_rows.read, row.body_id),
+                partial(self._store.body_rows.stream, row.body_id),
+            )
             delivery = replace(delivery, load=load, stream=stream)
         if self._responds and self._wants_response(row):
             delivery = replace(delivery, id=row.values.get(REQUEST_ID_KEY, row.id), wants_response=True)
@@ -98,7 +101,7 @@ class DeliveryBuilder:
     async def check_body(self, row: StoredDelivery) -> None:
         """Raises BodyDamaged when the body's file has changed. Call this before the target is given anything."""
         if row.content is None and row.body_file is not None:
-            await self._store.check_body(row.body_file)
+            await self._store.body_rows.check(row.body_file)
 
     def _wants_response(self, row: StoredDelivery) -> bool:
         if row.is_request or RESPONSE_ROUTE_KEY in row.values:

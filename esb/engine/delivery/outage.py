@@ -115,7 +115,7 @@ class OutageMonitor:
 
     async def _restore(self) -> None:
         """Opens the circuit if an earlier lane has left retries that it had put off."""
-        if not self._store.has_waiting(self._target):
+        if not self._store.backlog.has_waiting(self._target):
             return
         now = self._clock.now()
         if await self._store.read(early_retries.next_deferred, self._target, now) is not None:
@@ -125,7 +125,7 @@ class OutageMonitor:
         self._changed.clear()
         if self.is_open:
             await sleep_or_event(self._clock, self._probe_interval(), self._changed)
-            if not self._store.has_waiting(self._target):
+            if not self._store.backlog.has_waiting(self._target):
                 self.record_answer(self._answered_at)  # an operator has removed the deliveries, or they have ended
             elif not self._changed.is_set():
                 await self._store.write(partial(early_retries.release_probe, target=self._target))

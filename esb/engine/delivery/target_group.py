@@ -130,7 +130,7 @@ class TargetGroup:
         if row.maybe_received:
             raise NeedsAttention("outcome unknown: another node may have sent it to a member")
         attempts = await self._store.query(read_attempts, row.row)
-        holders = {name for name in names if self._store.count_crashes("member", _inflight_name(row, name))}
+        holders = {name for name in names if self._store.crashes.count("member", _inflight_name(row, name))}
         if attempts and (attempts[-1].kind == "unknown" or "held" in attempts[-1].params):
             holders.add(attempts[-1].place.removeprefix("target."))
         if len(holders) > 1 or holders - set(names):

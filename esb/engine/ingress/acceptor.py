@@ -159,7 +159,7 @@ class Acceptor:
             offsets[message.position.partition] = message.position.offset
         if offsets:
             with suppress(StoreError):  # a position that stays behind only causes repeats
-                await self._context.store.save_positions(self._name, offsets)
+                await self._context.store.sources.save_positions(self._name, offsets)
         return results
 
     async def _accept_all(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:

@@ -13,11 +13,11 @@ from esb.engine.ingress.forwarding import KnownOutcome
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.preparer import GIVEN_UP, Prepared, Preparer
 from esb.engine.ingress.reply_waiter import ReplyWaiter
+from esb.engine.store.body_rows import body_files, has_large_bodies
 from esb.engine.store.outbox import unsaved_counts
 from esb.engine.store.outbox.idempotency import behind_refused
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, Stored
 from esb.engine.store.sqlite.body_file import StoredBody
-from esb.engine.store.store import body_files, has_large_bodies
 from esb.errors import Closing, Conflict, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 
@@ -143,7 +143,7 @@ class Committer:
             raise prepared
         if self._context.forwarding.owner_after_planning(self._route, message, prepared.key) is not None:
             return prepared
-        return replace(prepared, message=await self._store.write_bodies(prepared.message))
+        return replace(prepared, message=await self._store.body_rows.write_large(prepared.message))
 
     async def _commit_or_quarantine(self, message: Incoming, prepared: Prepared, started: float) -> Accepted:
         try:
@@ -263,7 +263,7 @@ class Committer:
                 elif not isinstance(item, Acceptance):
                     break
                 elif has_large_bodies(item.message):
-                    item = prepared[at] = replace(item, message=await self._store.write_bodies(item.message))
+                    item = prepared[at] = replace(item, message=await self._store.body_rows.write_large(item.message))
             except Exception as error:
                 prepared[at] = error
                 break

@@ -152,7 +152,7 @@ class Preparer:
     async def prepare_quarantined(self, incoming: Incoming, error: EsbError, now: float) -> Acceptance:
         """An invalid message that has no caller to reject it to: it needs attention."""
         body = replace(await self._store.bodies.write(incoming.body), media=_media_type(incoming))
-        message = self._build_message(incoming, await self._store.read_new_body(body), now)
+        message = self._build_message(incoming, await self._store.body_rows.read_new(body), now)
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
         return Acceptance(message=new, source_id=incoming.source_id, source=self._name, position=incoming.position)
 
@@ -181,7 +181,7 @@ class Preparer:
             if isinstance(incoming.body, bytes):
                 data = incoming.body
             else:
-                data = b"" if route.ignores_body else await self._store.read_new_body(body)
+                data = b"" if route.ignores_body else await self._store.body_rows.read_new(body)
             return await self._plan(planner, incoming, body, data, now)
 
     async def _plan(self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float) -> Acceptance:
@@ -219,7 +219,7 @@ class Preparer:
         message = self._build_message(incoming, data, now)
         payload = body.sha256 or incoming.sha256 or hashlib.sha256(data).digest()
         kind, key = ("body", payload) if incoming.source_id is None else ("claim", incoming.source_id)
-        crashes = self._store.count_crashes(kind, key)
+        crashes = self._store.crashes.count(kind, key)
         if crashes >= MAX_CRASHES:
             raise Invalid(f"poison: the process died {crashes} times while this message was planned", code="M295")
         entry = encode_entry(kind, key)

@@ -7,6 +7,7 @@ import asyncio
 import logging
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -21,6 +22,8 @@ from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.running_config import RunningConfig
+from esb.engine.store.old_configs import save_definition
+from esb.engine.store.outbox import engine_queries
 from esb.engine.store.store import Store
 from esb.errors import ConfigError, EsbError, Problem
 from esb.message.message import Message
@@ -88,8 +91,12 @@ class PlanRegistry:
 
     async def store_config(self, config: Config) -> None:
         """Stores the text of a configuration. Call this before a message refers to its hash."""
-        if await self._store.definition(config.hash) is None:
-            await self._store.save_definition(config.hash, "table", await asyncio.to_thread(encode_config, config))
+        if await self._store.read(engine_queries.definition, config.hash) is None:
+            await self._store.write(
+                partial(
+                    save_definition, name=config.hash, kind="table", body=await asyncio.to_thread(encode_config, config)
+                )
+            )
 
     def activate(self, config: Config, registry: Registry, planners: RoutePlanners) -> None:
         """Makes this the running configuration, which accepts new messages."""
@@ -141,7 +148,7 @@ class PlanRegistry:
         """Builds an older configuration from its stored text; without planners when that is no longer possible. Raises
         OSError for a temporary lack of resources."""
         unavailable = replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
-        stored = await self._store.definition(config_hash)
+        stored = await self._store.read(engine_queries.definition, config_hash)
         if stored is None:
             return unavailable
         try:

@@ -114,7 +114,7 @@ class Aggregator:
         for kind in ("fold", OWNED_FOLD):
             await self._context.process_staged(kind, last, PAGE_MESSAGES, self._aggregate_page)
         await self._end_split_groups()
-        if self._store.is_clock_unconfirmed:
+        if self._store.maintenance.is_clock_unconfirmed:
             # After a jump of the clock no group expires until an operator agrees.
             return self._context.clock.now() + POSTPONE_S
         while due := await self._store.read(
@@ -282,7 +282,7 @@ class Aggregator:
             for finished in batch.finished:
                 await make_group_message(self._context, batch, finished, until_commit)
             changes = batch.changes()
-            deliveries = await asyncio.shield(self._store.save_aggregation(changes))
+            deliveries = await asyncio.shield(self._store.staged.save_aggregation(changes))
         if deliveries:
             self._context.enqueue(deliveries)
         made = [new for _, new in changes.made]

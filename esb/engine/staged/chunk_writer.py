@@ -47,7 +47,7 @@ class ChunkWriter:
         if not progress.made:
             await self.commit(progress)
             return
-        if position in self._sent_unsaved or store.count_crashes("claim", position):
+        if position in self._sent_unsaved or store.crashes.count("claim", position):
             await self.commit(replace(progress, made=[part.as_maybe_sent() for part in progress.made]))
         elif row.made == "source" and PROBE_HEADER not in row.headers:  # others are followed through their parts
             await self._send_first(progress, position)
@@ -72,6 +72,6 @@ class ChunkWriter:
                 await chunk.commit(self.commit(replace(progress, made=made, delivered=delivered)))
 
     async def _save(self, progress: Progress) -> None:
-        if rows := await self._context.store.save_progress(progress):
+        if rows := await self._context.store.staged.save_progress(progress):
             self._context.store.unsaved.adopt(rows)
             self._context.enqueue(rows)

@@ -62,7 +62,7 @@ class RequestReply:
         self._pending_replies = pending_replies
         self._reply_specs = reply_specs
         self._loop = StageLoop(context.clock, context.request_wakeup, "messages that ask")
-        self._parallel = ParallelRequests(lambda: not self._store.is_clock_unconfirmed)
+        self._parallel = ParallelRequests(lambda: not self._store.maintenance.is_clock_unconfirmed)
         self._sequential = SequentialRequests()
         self._answered_rows: set[int] = set()
         self._failed_rows: set[int] = set()  # the store or a disk could not take their progress
@@ -112,7 +112,7 @@ class RequestReply:
         after, seen = 0, set[int]()
         while True:
             # Read once: an operator may confirm the clock during the queries below.
-            now, is_unconfirmed = self._context.clock.now(), self._store.is_clock_unconfirmed
+            now, is_unconfirmed = self._context.clock.now(), self._store.maintenance.is_clock_unconfirmed
             answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
             self._answered_rows.difference_update(answered)
             overdue = set() if is_unconfirmed else await self._read_overdue(now, seen)
@@ -165,7 +165,9 @@ class RequestReply:
         were not planned because an earlier one took long."""
         found, lost = await self._context.find_planners(rows)
         found.sort(key=lambda item: is_slow(*item))
-        now = 0.0 if self._store.is_clock_unconfirmed else self._context.clock.now()  # at 0 no request is overdue
+        now = (
+            0.0 if self._store.maintenance.is_clock_unconfirmed else self._context.clock.now()
+        )  # at 0 no request is overdue
         places = [position_of(planner, row) for planner, row in found]
         states = await self._store.read(step_requests.read_request_states, places, now)
         with ExitStack() as tracked:
@@ -205,7 +207,7 @@ class RequestReply:
         if not turns:
             return
         turns = [self._with_reply_deadline(turn) for turn in turns]
-        deliveries = await asyncio.shield(self._store.save_requests(turns))
+        deliveries = await asyncio.shield(self._store.staged.save_requests(turns))
         if deliveries:
             self._context.enqueue(deliveries)
         for turn in turns:

@@ -95,7 +95,7 @@ class Splitter:
         self._latest = {route: task for route, task in self._latest.items() if not task.done()}
         while True:
             self._ended.clear()
-            rows = await self._context.store.open_messages(PAGE_MESSAGES, after)
+            rows = await self._context.store.staged.open_messages(PAGE_MESSAGES, after)
             if not rows:
                 return
             after = rows[-1].row
@@ -218,7 +218,7 @@ class Splitter:
             self._planning_waiters[uid].remove(future)
         if state is None:
             return PlanResult(state="done")
-        rejected = tuple(await store.rejected_parts(uid)) if state.parts else ()
+        rejected = tuple(await store.staged.rejected_parts(uid)) if state.parts else ()
         if rejected and any(planner.route.unwraps for planner in self._context.current_planners(state.route)):
             rejected = (UNWRAPPED_ROWS,)
         final = "open" if state.has_recipients and state.state == "quarantined" else state.state
@@ -278,7 +278,7 @@ class Splitter:
         the error that has ended the input."""
         context, route, done, is_paced = self._context, planner.route, row.parts_done, True
         # After a crash a chunk is saved before the next one is planned, so that one which causes crashes is found.
-        may_overlap = not context.store.is_before_crash(row.accepted_at)
+        may_overlap = not context.store.crashes.is_before_crash(row.accepted_at)
         writing: asyncio.Task[None] | None = None
         try:
             while True:

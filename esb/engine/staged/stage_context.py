@@ -114,11 +114,11 @@ class StageContext(Struct, frozen=True, kw_only=True):
 
     def count_crashes(self, row: OpenMessage, parts_done: int = 0) -> int:
         """How often the process crashed while this message was being planned."""
-        return self.store.count_crashes("claim", work_id(row, parts_done))
+        return self.store.crashes.count("claim", work_id(row, parts_done))
 
     async def forget_crashes(self, row: OpenMessage, crashes: int, parts_done: int = 0) -> str:
         """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
-        await self.store.forget_crashes(work_id(row, parts_done))
+        await self.store.crashes.forget(work_id(row, parts_done))
         return f"poison: the process died {crashes} times while this message was planned"
 
 

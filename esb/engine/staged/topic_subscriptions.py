@@ -129,7 +129,7 @@ class Subscriptions:
         self._first_event: int | None = None
         self._sources: dict[str, str] = {}
         self.sources: frozenset[str] = frozenset()
-        store.on_published = self.wake
+        store.listeners.on_published = self.wake
 
     def wake(self) -> None:
         """Wakes the readers: there are new events, or a subscription was set back."""

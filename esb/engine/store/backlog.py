@@ -42,7 +42,7 @@ class Backlog:
         self._default_limits = BacklogLimits(max(limits.rows // 4, 1), max(limits.size // 4, 1))
         self._target_limits: dict[str, BacklogLimits] = {}
 
-    def set_limit(self, target: str, rows: int | None, size: int | None) -> None:
+    def set_limit(self, target: str, *, rows: int | None = None, size: int | None = None) -> None:
         """Sets the limit of one target; None: the default."""
         self._target_limits[target] = BacklogLimits(
             rows or self._default_limits.rows, size or self._default_limits.size
@@ -75,3 +75,11 @@ class Backlog:
                 text = f"the backlog of target {target} is full: {self.rows.get(target, 0)} deliveries wait"
                 return Busy(text, retry_after=RETRY_AFTER_S)
         return None
+
+    def has_waiting(self, target: str) -> bool:
+        """Whether any delivery waits for this target, parked ones included."""
+        return self.rows.get(target, 0) > 0
+
+    def count_waiting(self) -> dict[str, int]:
+        """The rows of each target that has a backlog, from memory."""
+        return {name: rows for name, rows in self.rows.items() if rows}

@@ -3,21 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Protocol
 
+from esb.clock import Clock
 from esb.engine.store import old_configs, old_records, retention, source_ids
 from esb.engine.store.hold_terms import read_held_routes
-from esb.engine.store.outbox.transaction import RunTransaction, Transaction
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.retention import Pruned, RetentionTimes, WaitingParents
 from esb.engine.store.space_limit import SpaceLimit, SpaceRun
+from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.migrations import last_row_numbers
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
+from esb.engine.store.sqlite.purge import purge_database
+from esb.engine.store.startup import save_clock
+from esb.engine.store.writer import Writer
+from esb.errors import EsbError
 
 PRUNE_TIME_S = 60.0
 """Seconds that one run of pruning takes at most."""
@@ -49,41 +56,70 @@ class RetentionRule(Protocol):
 
 
 class StoreMaintenance:
-    """Prunes the store. `write` runs a function in a transaction, `run_outside` outside of any."""
+    """Prunes the store."""
 
     def __init__(
-        self,
-        folder: Path,
-        readers: Readers,
-        write: RunTransaction,
-        run_outside: Callable[[Callable[[sqlite3.Connection], None]], Awaitable[None]],
+        self, folder: Path, clock: Clock, writer: Writer, readers: Readers, bodies: BodyFiles, disk: DiskReserve
     ) -> None:
         self._folder = folder
+        self._clock = clock
+        self._writer = writer
         self._readers = readers
-        self._write = write
-        self._run_outside = run_outside
+        self._bodies = bodies
+        self._disk = disk
+        self._write = writer.enqueue_transaction
+        self._run_outside = writer.run_outside_transaction
         self._waiting_parents = WaitingParents()
         self._hourly_at = -inf
         self.deletions: Sequence[retention.DeleteExpired] = ()
         self._id_deletion: AsyncIterator[None] | None = None
         self._last_rows = (0, 0, 0)
-        self.space_limit = SpaceLimit(readers, write, self._waiting_parents)
+        self._space_limit = SpaceLimit(readers, self._write, self._waiting_parents)
 
     async def run(
-        self,
-        retains: Mapping[str, RetentionRule],
-        id_lifetimes: Mapping[str, float],
-        now: float,
-        space: int | None,
-        *,
-        is_disk_full: bool,
+        self, retains: Mapping[str, RetentionRule], space: int | None = None, id_lifetimes: Mapping[str, float] = {}
     ) -> Pruned:
-        """Prunes once. `id_lifetimes` are the lifetimes of source message ids, by source. `space` is the limit of the
-        store in bytes.
+        """Prunes and tidies once, and records the time. `space` is the limit of the store in bytes, `id_lifetimes` are
+        the lifetimes that sources declare for their ids. Nothing is pruned while the clock is unconfirmed."""
+        pruned = Pruned()
+        if not self._writer.clock_unconfirmed:
+            pruned = await self._prune_and_shrink(retains, id_lifetimes, space)
+        await self._remove_orphaned_bodies()
+        await self._write(save_clock)
+        return pruned
 
-        The WAL is emptied also when pruning fails: on a full disk that gives room again.
-        """
-        is_idle = False
+    async def purge(self) -> None:
+        """Removes all deleted bytes from the files of the database. Nothing else is written meanwhile. Raises
+        StoreError."""
+        await self._run_outside(partial(purge_database, folder=self._folder))
+
+    async def check_space(self) -> None:
+        """Raises EsbError while the space of the store is too small for the configured retention times."""
+        if warning := self._space_limit.warning:
+            raise EsbError(warning)
+
+    @property
+    def is_clock_unconfirmed(self) -> bool:
+        """Whether the clock has jumped and no operator has confirmed the new time."""
+        return self._writer.clock_unconfirmed
+
+    def set_clock_unconfirmed(self, unconfirmed: bool) -> None:
+        """While the clock is unconfirmed, nothing is pruned and no idempotency key expires."""
+        self._writer.clock_unconfirmed = unconfirmed
+
+    async def _remove_orphaned_bodies(self) -> None:
+        """Removes files of bodies that were written long ago and that no row names. The rows are read first, because a
+        commit with an unknown outcome may have succeeded."""
+        names = self._bodies.pop_orphans()
+        if names:
+            known = await self._readers.read(engine_queries.body_file_names)
+            self._bodies.remove([name for name in names if name not in known])
+
+    async def _prune_and_shrink(
+        self, retains: Mapping[str, RetentionRule], id_lifetimes: Mapping[str, float], space: int | None
+    ) -> Pruned:
+        """The WAL is emptied also when pruning fails: on a full disk that gives room again."""
+        now, is_disk_full, is_idle = self._clock.now(), self._disk.is_full, False
         try:
             before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
             is_idle = before == self._last_rows
@@ -125,7 +161,7 @@ class StoreMaintenance:
         await self._continue_id_deletion(until)
         await self._prune_oldest_sent(keeps, space, now, until)
         run = SpaceRun(list(keeps), space, now, until, holds=list(holds))
-        await self.space_limit.enforce(run, is_disk_full=is_disk_full)
+        await self._space_limit.enforce(run, is_disk_full=is_disk_full)
         await self._run_outside(retention.release_free_pages)
         return pruned + run.pruned
 
@@ -157,9 +193,7 @@ class StoreMaintenance:
         accounts, size = await self._readers.read(old_records.read_accounts), old_records.CHUNK_ACCOUNTS
         for at in range(0, len(accounts), size):
             await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
-        if names := await self._readers.with_reader(
-            lambda reader: reader.query(old_configs.find_outdated), seconds=PRUNE_TIME_S
-        ):
+        if names := await self._readers.query(old_configs.find_outdated, seconds=PRUNE_TIME_S):
             await self._write(partial(old_configs.delete_configs, names=names))
         age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])
         before = now - age_s - (now - age_s) % old_records.ACTIONS_STEP_S
@@ -192,9 +226,7 @@ class StoreMaintenance:
 
     async def _prune_to_size(self, route: str, space: int, until: float) -> Pruned:
         """Prunes the oldest closed bodies of a route that has a limit of its own, until the others fit into it."""
-        before = await self._readers.with_reader(
-            lambda reader: reader.query(retention.body_cutoff, route, space), seconds=PRUNE_TIME_S
-        )
+        before = await self._readers.query(lambda db: retention.body_cutoff(db, route, space), seconds=PRUNE_TIME_S)
         return Pruned() if before is None else await self._prune_in_chunks(retention.prune_bodies, route, before, until)
 
     async def _prune_oldest_sent(

@@ -78,3 +78,9 @@ def _first_row_since(db: sqlite3.Connection, at: float) -> int:
 def delete_configs(transaction: Transaction, names: Sequence[str]) -> None:
     """Deletes these configurations."""
     transaction.db.executemany("DELETE FROM definition WHERE hash = ?", [(name,) for name in names])
+
+
+def save_definition(transaction: Transaction, name: str, kind: str, body: bytes) -> None:
+    """Saves a configuration or a plan under its hash."""
+    query = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)"
+    transaction.db.execute(query, (name, kind, body, transaction.now))

@@ -12,6 +12,7 @@ from esb.clock import Clock
 from esb.config.locations import bus_data_folder
 from esb.config.store_key import find_cipher, running_with
 from esb.engine.store.backlog import Backlog, BacklogLimits, Limits
+from esb.engine.store.outbox.engine_queries import body_file_names
 from esb.engine.store.reader import Readers
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.connection import Connection
@@ -76,6 +77,7 @@ async def open_store(
         with _start_errors(folder, space):
             await connection.open()
             start = await connection.run(begin_run, folder, journal, clock, connection.numbers)
+            files = await connection.run(body_file_names)
         journal.reset()
         readers = Readers(folder)
         stack.push_async_callback(readers.close)
@@ -88,7 +90,7 @@ async def open_store(
         parts.numbers, parts.cipher = connection.numbers, cipher
         parts.inflight = journal
         parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
-        parts.bodies.delete_unreferenced(start.files)
+        parts.bodies.delete_unreferenced(files)
         parts.conversion = Conversion(folder, writer, parts.bodies, cipher, start.keys)
         parts.rotation = Rotation(folder / DATABASE_NAME, writer, readers, parts.conversion)
         store = Store(parts, start)

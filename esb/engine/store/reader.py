@@ -5,21 +5,15 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import aiosqlite
 
-from esb.admin.store import message_queries
-from esb.admin.store.message_queries import ActionRow, RouteFigures, TargetFigures
 from esb.engine.store.encryption.key_records import check_keys, read_keys
 from esb.engine.store.encryption.sealing import cipher_of
-from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
-from esb.engine.store.outbox import accounting, engine_queries
-from esb.engine.store.outbox.accounting import AccountingCheck
-from esb.engine.store.records import StoredPause
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.connection import open_read_only, run_in_thread
 from esb.engine.store.sqlite.open_checks import (
@@ -34,65 +28,24 @@ from esb.errors import Busy, StoreError
 T = TypeVar("T")
 P = ParamSpec("P")
 
-QUERY_TIMEOUT_S = 10.0
-"""Seconds that a person's query may take: a reader that stays would keep the WAL from shrinking."""
-RECOUNT_TIMEOUT_S = 120.0
-"""Seconds for a recount of the accounting."""
 _STEPS_PER_CHECK = 20_000
 """SQLite's steps between two checks of the time limit."""
 
 
 class Reader:
-    """All queries that a person may run on a store. Never writes."""
+    """A connection to a store that this process has not opened. Never writes."""
 
-    def __init__(self, db: sqlite3.Connection, folder: Path) -> None:
+    def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
-        self._bodies = folder / "bodies"
 
     def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         """Runs a query function on this connection."""
         return call(self._db, *arguments, **options)
 
-    def check_accounting(self, since: float | None = None) -> AccountingCheck:
-        """Compares the accounting with a recount, in one read transaction."""
-        return accounting.check_accounting_now(self._db, since)
-
-    def messages(self, **wanted: Any) -> list[MessageRow]:
-        """See `message_queries.messages`."""
-        return message_queries.messages(self._db, **wanted)
-
-    def journey(self, uid: str) -> Journey | None:
-        """One message with everything that was made of it."""
-        return read_journey(self._db, uid)
-
-    def deliveries(self, **wanted: Any) -> list[DeliveryRow]:
-        """See `deliveries`."""
-        return list_deliveries(self._db, **wanted)
-
-    def targets(self) -> list[TargetFigures]:
-        """The waiting, parked and dead deliveries, by target."""
-        return message_queries.targets(self._db)
-
-    def routes(self) -> list[RouteFigures]:
-        """The counts of each route."""
-        return message_queries.routes(self._db)
-
-    def actions(self, limit: int = 100) -> list[ActionRow]:
-        """The log of actions, the newest first."""
-        return message_queries.actions(self._db, limit)
-
-    def pauses(self) -> list[StoredPause]:
-        """The pauses that are in force, with their reasons."""
-        return engine_queries.pauses(self._db)
-
-    def waiting(self) -> Mapping[str, tuple[int, int]]:
-        """Rows and bytes that wait, by target."""
-        return engine_queries.waiting_by_target(self._db)
-
-    def node(self) -> tuple[str, int]:
-        """The store's node id and generation: a restored copy has a higher generation."""
-        found: tuple[str, int] = self._db.execute("SELECT id, generation FROM node").fetchone()
-        return found
+    def node(self) -> str:
+        """The id of the store."""
+        (name,) = self._db.execute("SELECT id FROM node").fetchone()
+        return str(name)
 
 
 @contextmanager
@@ -113,7 +66,7 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
         _time_limit(db, seconds)
         migrations.check_version(db, file)
         migrations.add_stand_ins(db)
-        yield Reader(db, folder)
+        yield Reader(db)
         if (cipher := cipher_of(db)).is_on:  # values of a key that came meanwhile were read unopened
             check_keys(read_keys(db), cipher, file)
     except sqlite3.Error as error:
@@ -138,7 +91,6 @@ class Readers:
     never delay a delivery."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
         self._file = folder / DATABASE_NAME
         self._engine: aiosqlite.Connection | None = None
         self._operators: aiosqlite.Connection | None = None
@@ -184,14 +136,14 @@ class Readers:
         finally:
             self.queries_in_progress -= 1
 
-    async def with_reader(self, query: Callable[[Reader], T], *, seconds: float = QUERY_TIMEOUT_S) -> T:
+    async def query(self, query: Callable[[sqlite3.Connection], T], *, seconds: float) -> T:
         """Runs an admin query. Raises Busy when it takes longer than `seconds`."""
         assert self._operators is not None
 
         def answer(db: sqlite3.Connection) -> T:
             _time_limit(db, seconds)
             try:
-                return query(Reader(db, self._folder))
+                return query(db)
             finally:
                 db.set_progress_handler(None, 0)
 

@@ -19,7 +19,7 @@ from esb.engine.store.outbox.rows import (
     RowNumbers,
     fingerprint,
 )
-from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightJournal, decode_row, encode_key
 from esb.errors import StoreCorrupt
@@ -50,20 +50,16 @@ class StartReport(Struct, frozen=True, kw_only=True):
     """The findings of the start."""
 
     clean: bool
+    """Whether the last run ended cleanly."""
     check_later: bool
     clock_jump: float
+    """Seconds that the wall clock jumped while the store was closed."""
     poisoned: int
     node: str
     generation: int
     crashes: Mapping[tuple[str, str], int]
     waiting: Mapping[str, tuple[int, int]]
-    files: frozenset[str]
     keys: StoreKeys
-
-    @staticmethod
-    def crash_key(key: str | bytes) -> str:
-        """How a source message id or a body's hash is written in the table of crashes."""
-        return encode_key(key).hex()
 
 
 def begin_run(
@@ -101,13 +97,6 @@ def begin_run(
     db.execute("COMMIT")
     restored_copy.save_file_numbers(folder)
     node, generation = db.execute("SELECT id, generation FROM node").fetchone()
-    now = clock.now()
-    crashes = {
-        key: n
-        for kind, seconds in CRASH_MEMORY_S.items()
-        for key, n in engine_queries.crash_counts(db, now - seconds).items()
-        if key[0] == kind
-    }
     return StartReport(
         clean=bool(clean),
         check_later=not clean and not small,
@@ -115,9 +104,8 @@ def begin_run(
         poisoned=poisoned,
         node=node,
         generation=generation,
-        crashes=crashes,
+        crashes=_read_crashes(db, clock.now()),
         waiting=engine_queries.waiting_by_target(db),
-        files=frozenset(engine_queries.body_file_names(db)),
         keys=read_keys(db),
     )
 
@@ -195,6 +183,41 @@ def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: I
     return parked
 
 
-def forget_crashes(transaction: Transaction, kind: str, key: str) -> None:
-    """Deletes the crash count of one thing."""
-    transaction.db.execute("DELETE FROM crash WHERE kind = ? AND key = ?", (kind, key))
+def _read_crashes(db: sqlite3.Connection, now: float) -> dict[tuple[str, str], int]:
+    """The recent crashes, by the kind and the key of the item that was in progress."""
+    return {
+        (kind, key): n
+        for kind, seconds in CRASH_MEMORY_S.items()
+        for key, n in db.execute("SELECT key, n FROM crash WHERE kind = ? AND at >= ?", (kind, now - seconds))
+    }
+
+
+class Crashes:
+    """The crashes that the start has found."""
+
+    def __init__(self, start: StartReport, clock: Clock, write: RunTransaction) -> None:
+        self._counts = dict(start.crashes)
+        self._was_clean = start.clean
+        self._clock = clock
+        self._opened_at = clock.now()
+        self._write = write
+
+    def count(self, kind: str, key: str | bytes) -> int:
+        """How often the process has lately died while this source message id, body or group member was in progress."""
+        if not self._counts or self._clock.now() - self._opened_at > CRASH_MEMORY_S[kind]:
+            return 0
+        return self._counts.get((kind, encode_key(key).hex()), 0)
+
+    def is_before_crash(self, at: float) -> bool:
+        """Whether the last run did not end cleanly, and this time is not of the present run."""
+        return not self._was_clean and at <= self._opened_at
+
+    async def forget(self, work_id: str) -> None:
+        """Clears the crash count of a message in planning. After its release the count begins anew."""
+        item = ("claim", encode_key(work_id).hex())
+
+        def delete(transaction: Transaction) -> None:
+            transaction.db.execute("DELETE FROM crash WHERE kind = ? AND key = ?", item)
+
+        if self._counts.pop(item, None) is not None:
+            await self._write(delete)

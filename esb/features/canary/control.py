@@ -27,6 +27,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.store.config_changes import Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.transaction import Transaction
@@ -280,7 +281,7 @@ async def _read_record(bus: Bus) -> TrialRecord | None:
     if found is None or (own is not None and (own.tried == found[0].tried or own.since >= found[0].since)):
         return own
     record, body = found
-    await bus.store.save_definition(record.tried, "table", body)
+    await bus.store.write(partial(save_definition, name=record.tried, kind="table", body=body))
     return TrialRecord(
         running=record.running, tried=record.tried, since=record.since, left=record.left, state=record.state,
         why=record.why, alarm=record.alarm, row=await bus.store.query(queries.last_row),

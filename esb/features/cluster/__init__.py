@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def esb_slots(setup: Setup) -> None:
     from esb.features.cluster.owner_targets import add_owner_sender, add_owner_targets
 
-    setup.slots.add_targets = partial(add_owner_targets, has_deliveries=setup.store.has_waiting)
+    setup.slots.add_targets = partial(add_owner_targets, has_deliveries=setup.store.backlog.has_waiting)
     setup.slots.join_cluster.append(partial(add_owner_sender, setup))
     if setup.running.config.bus.broker != "embedded":
         from esb.features.cluster.nodes.group_node import join_group

@@ -108,7 +108,7 @@ class Conversion:
         readers = Readers(self._folder)
         try:
             await readers.open()
-            return await readers.with_reader(lambda reader: reader.query(query), seconds=SCAN_TIMEOUT_S)
+            return await readers.query(query, seconds=SCAN_TIMEOUT_S)
         finally:
             await readers.close()
 

@@ -109,7 +109,7 @@ class Erasures:
         """Returns the reason why the erased bytes may still be in the database's files; "" when they are gone."""
         self._finish_at = self._store.clock.now() + FINISH_INTERVAL_S
         try:
-            await self._store.purge()
+            await self._store.maintenance.purge()
             await self._store.write(purge.mark_purged)
         except StoreError as error:
             return str(error)

@@ -88,7 +88,7 @@ class SenderDigests:
 
     async def _send(self, config: Config, sender: str, sources: list[str], until: float) -> None:
         name = f"digest.{sender}"
-        since = float(await self._store.checkpoint(name) or 0.0)
+        since = float(await self._store.sources.checkpoint(name) or 0.0)
         found = await self._store.query(read_rejected, sources, since, until)
         if not found:
             return

@@ -56,7 +56,7 @@ class RequestHandler:
             case OutcomeRequest(uid):
                 return await self._wait_for_outcome(uid)
             case StatusRequest(uid):
-                return await self._store.sender_status(uid)
+                return await self._store.sources.sender_status(uid)
             case KeyRequest() as asked:
                 return await asked.answer(self._store)
             case other:
@@ -80,7 +80,7 @@ class AllWorkers:
     async def sender_status(self, uid: str) -> SenderStatus | None:
         """The state of a message, as far as its sender may know it. None when no worker that replies knows it (any
         more)."""
-        status = await self._store.sender_status(uid)
+        status = await self._store.sources.sender_status(uid)
         if status is not None:
             return status
         others = await asyncio.gather(*(self._status_at(number, uid) for number in self._workers.others))
@@ -88,11 +88,13 @@ class AllWorkers:
 
     async def checkpoint(self, source: str, name: str) -> bytes | None:
         """The newest position of a source, whichever worker ran it."""
-        return (None if name else self._workers.read_checkpoint(source)) or await self._store.checkpoint(source, name)
+        return (None if name else self._workers.read_checkpoint(source)) or await self._store.sources.checkpoint(
+            source, name
+        )
 
     async def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
         """Commits the position of a source, and saves it for the worker that runs the source next."""
-        await self._store.save_checkpoint(source, checkpoint)
+        await self._store.sources.save_checkpoint(source, checkpoint)
         self._workers.save_checkpoint(source, checkpoint)
 
     async def positions(self, source: str) -> Mapping[str, int]:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 import tempfile
 import time
 from collections import deque
@@ -20,6 +21,7 @@ from esb.config.model import Config, TestSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.staged.store import aggregates
+from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
 from esb.testing.config_tests.coverage import Coverage
@@ -84,7 +86,7 @@ async def _read_bus_state(harness: Harness) -> tuple[float, list[str], list[str]
     return (
         harness.clock.now(),
         paused,
-        sorted(await store.read_backlog()),
+        sorted(store.backlog.count_waiting()),
         await store.read(aggregates.read_stateful_steps),
     )
 
@@ -124,7 +126,7 @@ async def dry_run_message(config: Config, registry: Registry, spec: TestSpec, bo
     clock = VirtualClock(time.time())
     async with _open_harness(restrict_to_routes(config, [spec.route]), registry, clock=clock) as harness:
         outcome = await run_test(harness, spec, body)
-        held = await harness.bus.store.messages(state="quarantined", limit=MAX_HELD)
+        held = await harness.bus.store.query(_read_quarantined)
         return replace(outcome, held=held[::-1])
 
 
@@ -154,3 +156,9 @@ def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
 
 
 __all__ = ["Coverage", "MessageOutcome", "Result", "dry_run_message", "restrict_to_routes", "run_tests"]
+
+
+def _read_quarantined(db: sqlite3.Connection) -> list[MessageRow]:
+    """The quarantined messages, the newest first."""
+    rows = db.execute(f"{MESSAGE} WHERE m.state = 'quarantined' ORDER BY m.id DESC LIMIT {MAX_HELD}")
+    return [message_row(row) for row in rows]

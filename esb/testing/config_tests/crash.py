@@ -49,7 +49,7 @@ class SimulatedCrash:
             for double in self._harness.targets.values():
                 double.on_delivered = self._crash_after_delivery
         else:
-            self._harness.bus.store.on_stored = self._crash_on_commit
+            self._harness.bus.store.listeners.on_stored = self._crash_on_commit
 
     def _crash_on_commit(self, message: NewMessage, stored: Stored) -> None:
         """Crashes when the message is on disk, before any delivery starts."""

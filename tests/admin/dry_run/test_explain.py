@@ -113,7 +113,7 @@ async def test_the_decision_is_still_explained_when_the_body_is_gone_r10(bus: Ha
     await bus.settled()
     await bus.apply_config(CONFIG.replace("body.n > 100", "body.n > 1"))
     bus.clock.advance(8 * 86400)
-    assert (await bus.bus.store.run_maintenance({})).bodies
+    assert (await bus.bus.store.maintenance.run({})).bodies
     control = asked(bus)
     output = await explain_message(control, {"id": sent.id})
     assert output["bare"]

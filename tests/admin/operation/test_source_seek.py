@@ -155,7 +155,9 @@ async def test_all_nodes_forget_their_positions_and_a_missing_one_prevents_the_c
             await until(lambda: all(node.bus.cluster.membership.member_list.members for node in (first, second)))
             await second.type(*PAUSE)
             result = await second.type(*RESET, "--offset", "0", "--partition", "a")
-            assert (result.exit_code, await first.bus.store.positions("route.orders")) == (0, {"b": 4}), result.output
+            assert (result.exit_code, await first.bus.store.sources.positions("route.orders")) == (0, {"b": 4}), (
+                result.output
+            )
         result = await first.type(*RESET, "--offset", "0")
         assert (result.exit_code, "no reply from node" in result.output) == (1, True), result.output
     result = await first.type(*RESET, "--offset", "0")

@@ -83,7 +83,7 @@ SPLITS = (
 async def test_splits_that_wait_for_room_at_one_target_hold_up_no_split_for_another(monkeypatch) -> None:
     monkeypatch.setattr("esb.engine.staged.part_reader.MAX_CHUNK_PARTS", 200)
     async with open_harness(SPLITS) as bus:
-        bus.bus.store.set_backlog_limit("down", rows=1)
+        bus.bus.store.backlog.set_limit("down", rows=1)
         many = "[" + ",".join(str(number) for number in range(450)) + "]"
         for _ in range(10):
             await bus.send("down", many) if await room(bus) else None
@@ -94,7 +94,7 @@ async def test_splits_that_wait_for_room_at_one_target_hold_up_no_split_for_anot
         assert len(bus.targets["up"].taken) == 9
         made = len(await states(bus, "down"))
         assert 0 < made <= 4 * 200, "a chunk of each that was begun, and no more while there is no room"
-        bus.bus.store.set_backlog_limit("down", rows=10_000)
+        bus.bus.store.backlog.set_limit("down", rows=10_000)
         await bus.advance(5)
         await bus.bus.pauses.resume("target", "down")
         await bus.advance(5)

@@ -11,6 +11,7 @@ import pytest
 from msgspec import Struct
 from support import held_items
 from support.kills_after_commits import deaths, record_marks, taken
+from support.store_builders import read_backlog
 
 from esb import Accepted, Component, Incoming, hook
 from esb.clock import VirtualClock
@@ -151,7 +152,7 @@ async def test_a_batch_is_not_accepted_when_the_one_before_it_was_refused():
             await accept.many_after(numbered(1, 2), refused)
         await bus.settled()
         await check_accounting(bus, 1)
-        assert await bus.bus.store.read_backlog() == {}
+        assert await read_backlog(bus.bus.store) == {}
 
 
 async def test_a_crash_after_any_commit_loses_nothing_and_repeats_with_the_same_ids(tmp_path):

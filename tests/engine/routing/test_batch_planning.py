@@ -22,7 +22,7 @@ from esb.clock import VirtualClock
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.engine.store.store import Store
+from esb.engine.store.startup import Crashes
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 CONFIG = """
@@ -140,7 +140,7 @@ async def test_only_the_message_that_is_in_a_step_would_be_blamed_for_a_crash_r1
 async def test_a_message_that_has_killed_the_process_is_refused_and_its_batch_goes_on_r15(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Store, "count_crashes", lambda store, kind, key: MAX_CRASHES if key == "1" else 0)
+    monkeypatch.setattr(Crashes, "count", lambda crashes, kind, key: MAX_CRASHES if key == "1" else 0)
     seen: list[int] = []
     async with open_harness(CONFIG, plugins=[Watch(lambda message: seen.append(message.body["n"]))]) as bus:
         first, poison, last = await acceptor(bus, "watched").many(numbered(0, 1, 2))
@@ -203,7 +203,7 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
         for place, before in left:
             async with open_config_harness(bus.bus.config, bus.bus.registry, place, clock=VirtualClock(end)) as again:
                 counts.add(len(await stored_bodies(again)))
-                assert not any(again.bus.store.count_crashes("claim", str(number)) for number in range(6))
+                assert not any(again.bus.store.crashes.count("claim", str(number)) for number in range(6))
                 await read_queue(again)
                 await again.settled()
                 assert await stored_bodies(again) == bodies

@@ -86,7 +86,7 @@ async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: s
         bus.targets["crm"].answer("down", Reply(status=200, body=b"{}"))
         uid, status, body = await asked(bus, n=1)
         assert (status, body) == (201, {"order": 7})
-        found = await bus.bus.store.sender_status(uid)
+        found = await bus.bus.store.sources.sender_status(uid)
         assert found is not None and found.answer is not None and found.answer.headers == {"location": "/7"}
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
@@ -132,7 +132,7 @@ async def test_no_answer_in_time_is_a_202_and_the_late_one_stands_at_the_address
         uid, status, body = await asked(bus, n=3)
         assert (status, body) == (202, {"id": uid, "state": "open"})
         await bus.advance(600)
-        found = await bus.bus.store.sender_status(uid)
+        found = await bus.bus.store.sources.sender_status(uid)
         assert found is not None and found.answer is not None
         assert json.loads(found.answer.body) == {"seen": 3}
 
@@ -164,7 +164,7 @@ async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6
             ("unmatched", f"{uid} already had its reply"),
             ("unmatched", "no caller waits for a reply to '4712'"),
         ]
-        found = await bus.bus.store.sender_status(uid)
+        found = await bus.bus.store.sources.sender_status(uid)
         assert found is not None and found.answer is not None and found.answer.body == b"1"
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
@@ -226,7 +226,7 @@ to = "erp"
         bus.targets["erp"].answer("down for 1m", Reply(status=200, body=b'{"order": 7}'))
         uid, status, _ = await asked(bus, n=1)
         await bus.advance(600)
-        found = await bus.bus.store.sender_status(uid)
+        found = await bus.bus.store.sources.sender_status(uid)
         assert status == 202 and found is not None and found.answer is not None
         assert found.answer.body == b'{"order": 7}'
 

@@ -26,7 +26,8 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import NewMessage, Stored
-from esb.engine.store.startup import StartReport, count_crashes
+from esb.engine.store.sqlite.inflight_journal import encode_key
+from esb.engine.store.startup import count_crashes
 from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -233,14 +234,14 @@ async def test_open_groups_are_listed_with_their_start() -> None:
 
 async def test_a_message_whose_body_is_gone_holds_up_no_other_r4(caplog: pytest.LogCaptureFixture) -> None:
     async with open_harness(config_text(ORDERS)) as bus:
-        store, stored = bus.bus.store, bus.bus.store.on_stored
+        store, stored = bus.bus.store, bus.bus.store.listeners.on_stored
 
         def lost(message: NewMessage, outcome: Stored) -> None:
             if message.body.file is not None:
                 (store.bodies.folder / message.body.file).unlink()
             stored(message, outcome)
 
-        store.on_stored = lost
+        store.listeners.on_stored = lost
         await asyncio.gather(
             bus.send("r", json.dumps({"order": "a", "lines": 1, "pad": "x" * 100_000})),
             bus.send("r", '{"order": "b", "lines": 1}'),
@@ -339,7 +340,7 @@ async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r1
     async with open_config_harness(loaded, registry, tmp_path / "before") as bus:
         (uid,) = await send(bus, body)
     async with open_config_harness(loaded, registry, tmp_path) as bus:
-        died = [("claim", StartReport.crash_key(f"fold:1:{uid}:0"))]
+        died = [("claim", encode_key(f"fold:1:{uid}:0").hex())]
         for _ in range(3):
             await bus.bus.store.write(lambda transaction: count_crashes(transaction, [], died))
     async with open_config_harness(loaded, registry, tmp_path) as bus:

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from support import held_items
 from support.encryption import encrypting
 from support.kills_after_commits import record_marks
+from support.store_builders import read_backlog
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.cli import esb
@@ -73,7 +74,7 @@ async def check_accounting(bus, parts=None, deliveries=None):
     assert (await store.query(check_accounting_now)).balanced
     totals = dict(await store.query(lambda db: db.execute("SELECT entry, sum(n) FROM account GROUP BY 1").fetchall()))
     assert (totals["made part"], totals["delivered"]) == (parts or len(IDS), deliveries or len(IDS))
-    assert await store.read_backlog() == {}
+    assert await read_backlog(store) == {}
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
@@ -163,14 +164,14 @@ async def test_parts_for_a_paused_target_are_stored():
 async def test_a_chunk_whose_commit_fails_is_sent_once_more_and_marked(monkeypatch):
     async with open_harness(CONFIG) as bus:
         store, marks = bus.bus.store, record_marks(bus)
-        save, failures = store.save_progress, [StoreError("the disk fails")] * 3
+        save, failures = store.staged.save_progress, [StoreError("the disk fails")] * 3
 
         async def fail_in_second_chunk(progress):
             if progress.next_index == 2 * CHUNK and failures:
                 raise failures.pop()
             return await save(progress)
 
-        monkeypatch.setattr(store, "save_progress", fail_in_second_chunk)
+        monkeypatch.setattr(store.staged, "save_progress", fail_in_second_chunk)
         await drop(bus)
         await bus.advance(60)
         assert sent(bus) == sorted([*IDS, *IDS[CHUNK : 2 * CHUNK]])
@@ -262,7 +263,7 @@ async def test_a_chunk_whose_commit_failed_before_a_clean_stop_is_marked(tmp_pat
         raise StoreError("the disk fails")
 
     async with open_harness(CONFIG) as model, restarted(model, tmp_path) as bus:
-        bus.bus.store.save_progress = fail
+        bus.bus.store.staged.save_progress = fail
         await drop(bus)
     async with open_harness(CONFIG) as model, restarted(model, tmp_path) as again:
         marks = record_marks(again)

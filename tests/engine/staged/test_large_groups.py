@@ -72,7 +72,7 @@ async def test_a_group_of_which_only_the_last_message_is_used_has_no_limit() -> 
 
 async def test_a_group_that_has_ended_the_process_twice_is_quarantined(monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_harness(config(IDLE)) as bus:
-        monkeypatch.setattr(bus.bus.store, "count_crashes", lambda kind, key: 2 * str(key).startswith("group:"))
+        monkeypatch.setattr(bus.bus.store.crashes, "count", lambda kind, key: 2 * str(key).startswith("group:"))
         await gather(bus)
         assert await release(bus, "died 2 times") == [ITEMS]
 

@@ -328,7 +328,7 @@ async def test_one_message_that_cannot_be_committed_holds_up_no_other(
     monkeypatch.setattr("esb.engine.staged.request_reply.PAGE_MESSAGES", page)
     async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(*[output(name="Bolt")] * 3)
-        real = bus.bus.store.save_requests
+        real = bus.bus.store.staged.save_requests
 
         async def some(turns: Sequence[RequestTurn]) -> Any:
             for progress in (turn.progress for turn in turns):
@@ -339,7 +339,7 @@ async def test_one_message_that_cannot_be_committed_holds_up_no_other(
                     raise OverflowError("Python int too large to convert to SQLite INTEGER")
             return await real(turns)
 
-        monkeypatch.setattr(bus.bus.store, "save_requests", some)
+        monkeypatch.setattr(bus.bus.store.staged, "save_requests", some)
         gone, odd, _ = await asyncio.gather(*(sent(bus, sku=sku) for sku in ("gone", "odd", "A-1")))
         await bus.advance(5)
         assert [item["sku"] for item in got(bus)] == ["A-1"]
@@ -351,7 +351,7 @@ async def test_an_answer_is_not_forgotten_because_the_store_failed_just_then(mon
     async with open_harness(config_text(ASK, ', need = "first"')) as bus:
         bus.targets["wms"].answer("down", "down")
         bus.targets["catalogue"].answer(output(n=1))
-        real, failed = bus.bus.store.save_requests, []
+        real, failed = bus.bus.store.staged.save_requests, []
 
         async def once(turns: Sequence[RequestTurn]) -> Any:
             if turns[0].progress.stage != turns[0].progress.message.stage and not failed:
@@ -359,7 +359,7 @@ async def test_an_answer_is_not_forgotten_because_the_store_failed_just_then(mon
                 raise StoreError("the disk is full")
             return await real(turns)
 
-        monkeypatch.setattr(bus.bus.store, "save_requests", once)
+        monkeypatch.setattr(bus.bus.store.staged, "save_requests", once)
         await bus.bus.pauses.pause("target", "wms", "repairs", by="test")
         await sent(bus, sku="A-1")
         await bus.advance(5)

@@ -104,7 +104,7 @@ async def test_a_list_is_found_by_each_item_until_its_message_is_deleted() -> No
         assert (whole.state, whole.keys) == ("split", {"order": "1, 2, 3"})
         for _ in range(4):  # the parts go first, the bodies before the journeys
             await bus.advance(3700)
-            await bus.bus.store.run_maintenance({"orders": bus.bus.config.routes["orders"].retain})
+            await bus.bus.store.maintenance.run({"orders": bus.bus.config.routes["orders"].retain})
         assert await bus.bus.store.read(lambda db: db.execute("SELECT * FROM keyed").fetchall()) == []
 
 
@@ -134,7 +134,7 @@ async def test_a_row_is_new_again_after_once_for() -> None:
 async def test_a_corrected_row_replaces_the_one_in_quarantine() -> None:
     async with open_harness(config(f"{ONCE}\n{KEYS}")) as bus:
         await drop(bus, FAULTY)
-        assert len(await bus.bus.store.rejected_parts(await drop(bus, FAULTY))) == 1
+        assert len(await bus.bus.store.staged.rejected_parts(await drop(bus, FAULTY))) == 1
         await drop(bus, CORRECTED)
         assert (sent(bus), await states(bus, "2")) == ("123", ["done", "superseded", "superseded"])
 
@@ -196,7 +196,7 @@ async def test_no_row_is_sent_twice_when_sender_and_operator_both_correct_a_file
     *, route: str, operator_first: bool, faulty: str, edited: str, again: str, name: str
 ) -> None:
     async with open_harness(config(route)) as bus:
-        rejected = await bus.bus.store.rejected_parts(await drop(bus, faulty))
+        rejected = await bus.bus.store.staged.rejected_parts(await drop(bus, faulty))
         if again == "RETURNED":
             again = format_rejected(rejected).decode().replace("2,many", "2,8")
         if operator_first:
@@ -248,7 +248,7 @@ async def discard_and_prune(bus: Harness) -> None:
     await held_items.discard(bus.bus.store, "quarantine", Selection(), ACTION)
     for _ in range(4):
         await bus.advance(3700)
-        await bus.bus.store.run_maintenance({"orders": bus.bus.config.routes["orders"].retain})
+        await bus.bus.store.maintenance.run({"orders": bus.bus.config.routes["orders"].retain})
     assert await bus.bus.store.query(message_queries.messages) == []
 
 
@@ -291,7 +291,7 @@ async def test_a_discarded_row_can_be_corrected_after_it_was_pruned() -> None:
 
 async def test_a_returned_row_stays_known_after_its_parked_original_is_discarded() -> None:
     async with open_harness(config()) as bus:
-        returned = format_rejected(await bus.bus.store.rejected_parts(await drop(bus, FAULTY))).decode()
+        returned = format_rejected(await bus.bus.store.staged.rejected_parts(await drop(bus, FAULTY))).decode()
         await drop(bus, returned.replace("2,many", "2,6"))
         await held_items.discard(bus.bus.store, "parked", Selection(), ACTION)
         await drop(bus, CORRECTED)
@@ -300,7 +300,7 @@ async def test_a_returned_row_stays_known_after_its_parked_original_is_discarded
 
 async def test_a_returned_row_is_sent_when_its_second_correction_is_right() -> None:
     async with open_harness(config()) as bus:
-        returned = format_rejected(await bus.bus.store.rejected_parts(await drop(bus, FAULTY))).decode()
+        returned = format_rejected(await bus.bus.store.staged.rejected_parts(await drop(bus, FAULTY))).decode()
         for cell in ("few", "6", "6"):
             await drop(bus, returned.replace("2,many", f"2,{cell}"))
         assert sent(bus) == "123"
@@ -310,7 +310,9 @@ async def test_a_row_that_was_returned_twice_is_known_in_the_whole_file() -> Non
     async with open_harness(config()) as bus:
         uid = await drop(bus, FAULTY)
         for old, new in (("2,many", "2,few"), ("2,few", "2,6")):
-            uid = await drop(bus, format_rejected(await bus.bus.store.rejected_parts(uid)).decode().replace(old, new))
+            uid = await drop(
+                bus, format_rejected(await bus.bus.store.staged.rejected_parts(uid)).decode().replace(old, new)
+            )
         await drop(bus, CORRECTED)
         assert sent(bus) == "123"
 

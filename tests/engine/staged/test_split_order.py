@@ -10,7 +10,7 @@ from support.small_configs import HEAD
 from support.waiting import be_slow, until
 
 from esb.engine.staged.splitter import Splitter
-from esb.engine.store.store import Store
+from esb.engine.staged.store.staged_messages import StagedMessages
 from esb.errors import StoreError
 from esb.testing.harness import open_harness
 
@@ -72,7 +72,7 @@ async def test_a_long_split_of_an_ordered_route_holds_up_only_that_route(monkeyp
 
 
 async def test_the_clock_of_a_test_waits_for_a_read_that_runs_beside_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    split, failures, open_messages = Splitter._split, [StoreError("full")], Store.open_messages
+    split, failures, open_messages = Splitter._split, [StoreError("full")], StagedMessages.open_messages
 
     async def failing_once(*arguments):
         if failures:
@@ -84,7 +84,7 @@ async def test_the_clock_of_a_test_waits_for_a_read_that_runs_beside_a_failure(m
         return await open_messages(*arguments)
 
     monkeypatch.setattr(Splitter, "_split", failing_once)
-    monkeypatch.setattr(Store, "open_messages", slow)
+    monkeypatch.setattr(StagedMessages, "open_messages", slow)
     async with open_harness(HEAD + CONFIG) as bus:
         await bus.send("r", message(0, 2))
         await bus.advance(5)

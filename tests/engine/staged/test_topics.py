@@ -124,11 +124,11 @@ async def test_events_go_after_their_time_but_not_before_every_subscriber_has_th
         await bus.bus.pauses.pause("route", "billing", "the ledger is closed")
         await bus.send("orders", "unread")
         bus.clock.advance(2 * 86400)
-        await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config))
+        await bus.bus.store.maintenance.run(retention_by_name(bus.bus.config))
         assert await events(bus) == [b"unread"]
         await bus.bus.pauses.resume("route", "billing")
         await bus.settled()
-        await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config))
+        await bus.bus.store.maintenance.run(retention_by_name(bus.bus.config))
         assert bus.targets["bank"].bodies == [b"old", b"unread"]
         assert await events(bus) == []
         assert (await bus.bus.store.query(check_accounting_now)).balanced
@@ -151,7 +151,7 @@ async def test_a_subscriber_that_missed_a_notification_finds_the_event_by_pollin
     """So it is where the store had to be opened anew in the middle of a commit."""
     async with open_harness(BEGIN + ORDERS + BILLING) as bus:
         await bus.settled()
-        bus.bus.store.on_published = lambda: None
+        bus.bus.store.listeners.on_published = lambda: None
         await bus.send("orders", "one")
         await bus.settled()
         assert bus.targets["bank"].bodies == []

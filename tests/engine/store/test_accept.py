@@ -8,7 +8,18 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from support.store_builders import NOW, accept, check_books, delivery, message, opened, rows_of, settle, state_of
+from support.store_builders import (
+    NOW,
+    accept,
+    check_books,
+    delivery,
+    message,
+    opened,
+    read_backlog,
+    rows_of,
+    settle,
+    state_of,
+)
 
 from esb.admin.store import message_queries
 from esb.clock import VirtualClock
@@ -149,7 +160,7 @@ async def test_when_a_batch_fails_only_the_faulty_message_is_refused_r4(tmp_path
         outcomes = await asyncio.gather(*(accept(store, "erp", **more) for more in given), return_exceptions=True)
         assert [isinstance(item, Stored) for item in outcomes] == [True, False, True, False, True]
         assert all(isinstance(item, (Stored, MessageError)) for item in outcomes)
-        assert (await store.read_backlog())["erp"][0] == 3
+        assert (await read_backlog(store))["erp"][0] == 3
         await check_books(store)
 
 
@@ -157,7 +168,7 @@ async def test_the_message_of_a_cancelled_caller_is_stored_and_goes_on(tmp_path:
     async with opened(tmp_path) as store:
         uid = message("erp").uid
         heard: list[str] = []
-        store.on_stored = lambda new, stored: heard.append(stored.uid)
+        store.listeners.on_stored = lambda new, stored: heard.append(stored.uid)
         task = asyncio.ensure_future(accept(store, "erp", uid=uid))
         await asyncio.sleep(0)
         task.cancel()
@@ -232,10 +243,10 @@ async def test_a_delivery_that_is_due_later_is_not_handed_out_now(tmp_path: Path
 async def test_the_position_of_a_source_is_committed_with_its_message(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp", key="k", source="route.poll", checkpoint=("route.poll", b"page 2"))
-        assert await store.checkpoint("route.poll") == b"page 2"
+        assert await store.sources.checkpoint("route.poll") == b"page 2"
         await accept(store, "erp", key="k", source="route.poll", checkpoint=("route.poll", b"page 3"))
-        assert await store.checkpoint("route.poll") == b"page 3"
-        assert await store.checkpoint("route.other") is None
+        assert await store.sources.checkpoint("route.poll") == b"page 3"
+        assert await store.sources.checkpoint("route.other") is None
 
 
 async def test_a_closed_store_takes_nothing_more(tmp_path: Path) -> None:

@@ -9,9 +9,10 @@ import pytest
 from support.store_builders import NOW, accept, body_of, check_books, opened, rows_of, settle
 
 from esb.admin.store import message_queries
-from esb.admin.store.backup import restore
+from esb.admin.store.backup import back_up_open, restore
 from esb.clock import VirtualClock
 from esb.engine.store.outbox.engine_queries import read_due
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.store import Store
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
 
@@ -26,12 +27,12 @@ async def backed_up(folder: Path, place: Path) -> str:
         await settle(store, row)
         await accept(store, "erp", body=await store.bodies.write(LARGE))
         last = await accept(store, "shop")
-        await store.backup(place)
+        await back_up_open(store, place)
     return last.uid
 
 
 async def held(store: Store) -> dict[tuple[str, str], tuple[str, str]]:
-    return {(item.scope, item.name): (item.by, item.reason) for item in await store.pauses()}
+    return {(item.scope, item.name): (item.by, item.reason) for item in await store.read(read_pauses)}
 
 
 async def test_a_restored_store_is_another_generation_and_says_what_may_repeat_r29(tmp_path: Path) -> None:
@@ -41,8 +42,8 @@ async def test_a_restored_store_is_another_generation_and_says_what_may_repeat_r
     assert made.copied.taken == "2025-06-15T15:06:40+00:00"
     (before,) = rows_of(tmp_path / "var", "SELECT id, generation FROM node")
     async with opened(tmp_path / "new", VirtualClock(LATER)) as store:
-        assert (store.node, store.generation) == (before[0], int(LATER))
-        assert store.clean_start
+        assert (store.node, store.start.generation) == (before[0], int(LATER))
+        assert store.start.clean
         pauses = await held(store)
         assert pauses.keys() == {("bus", "")}
         by, reason = pauses["bus", ""]
@@ -50,11 +51,11 @@ async def test_a_restored_store_is_another_generation_and_says_what_may_repeat_r
         assert "2 deliveries wait and may be repeated" in reason
         await check_books(store)
         (large,), _ = await store.read(read_due, "erp", LATER, 10)
-        assert await store.read_body(large.body_id) == LARGE
+        assert await store.body_rows.read(large.body_id) == LARGE
         (action,) = await store.query(message_queries.actions)
         assert (action.what, action.why) == ("restore", reason)
     async with opened(tmp_path / "new", VirtualClock(LATER + 9)) as store:
-        assert store.generation == int(LATER), "only the first start is one of a copy"
+        assert store.start.generation == int(LATER), "only the first start is one of a copy"
 
 
 async def test_two_restores_of_one_backup_are_two_generations_r29(tmp_path: Path) -> None:
@@ -63,14 +64,14 @@ async def test_two_restores_of_one_backup_are_two_generations_r29(tmp_path: Path
     for number, at in enumerate((LATER, LATER + 60)):
         restore(tmp_path / "copy", tmp_path / str(number), at)
         async with opened(tmp_path / str(number), VirtualClock(at)) as store:
-            found.append(store.generation)
+            found.append(store.start.generation)
     assert found[0] < found[1]
 
 
 async def test_a_backup_that_is_copied_by_hand_is_held_too_r29(tmp_path: Path) -> None:
     await backed_up(tmp_path / "var", tmp_path / "copy")
     async with opened(tmp_path / "copy", VirtualClock(LATER)) as store:
-        assert store.generation == int(LATER)
+        assert store.start.generation == int(LATER)
         assert (await held(store)).keys() == {("bus", "")}
 
 
@@ -145,12 +146,12 @@ async def test_a_backup_that_fails_leaves_nothing_and_one_that_is_there_is_kept(
         body = tmp_path / "var" / "bodies" / str(kept.file)
         body.rename(tmp_path / "aside")
         with pytest.raises(StoreError, match="No such file"):
-            await store.backup(tmp_path / "copy")
+            await back_up_open(store, tmp_path / "copy")
         (tmp_path / "aside").rename(body)
         assert sorted(path.name for path in tmp_path.iterdir()) == ["var"]
-        await store.backup(tmp_path / "copy")
+        await back_up_open(store, tmp_path / "copy")
         with pytest.raises(StoreError, match="already exists") as refused:
-            await store.backup(tmp_path / "copy")
+            await back_up_open(store, tmp_path / "copy")
         assert refused.value.code == "S562"
         assert sorted(path.name for path in (tmp_path / "copy").iterdir()) == ["bodies", "esb.db"]
 
@@ -159,6 +160,6 @@ async def test_parts_that_are_not_made_yet_are_reported_beside_the_deliveries(tm
     async with opened(tmp_path / "var") as store:
         await accept(store, "erp", body=body_of(b"{}"))
         await accept(store, stage="split")
-        await store.backup(tmp_path / "copy")
+        await back_up_open(store, tmp_path / "copy")
     made = restore(tmp_path / "copy", tmp_path / "new", LATER)
     assert "1 deliveries wait and may be repeated, and 1 messages are not planned completely" in str(made.copied)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from support.store_builders import NOW, accept, body_of, check_books, delivery, message, opened, rows_of, settle
 
+from esb.admin.store.backup import back_up_open
 from esb.clock import VirtualClock
 from esb.engine.store.opening import open_store
 from esb.engine.store.outbox.engine_queries import read_due
@@ -38,8 +39,8 @@ async def test_a_small_body_lives_in_its_row_and_a_large_one_in_a_file(tmp_path:
         assert large.data is None
         assert large.sha256 == hashlib.sha256(LARGE).digest()
         assert (tmp_path / "bodies" / str(large.file)).read_bytes() == LARGE
-        assert await store.read_new_body(large) == LARGE
-        assert await store.read_new_body(small) == b"x" * 65_536
+        assert await store.body_rows.read_new(large) == LARGE
+        assert await store.body_rows.read_new(small) == b"x" * 65_536
 
 
 @pytest.mark.parametrize("size", [10, 65_536, 65_537, len(LARGE)])
@@ -51,7 +52,7 @@ async def test_bytes_a_file_and_a_stream_are_kept_alike(tmp_path: Path, size: in
         for given in (data, path, pieces(data)):
             kept = await store.bodies.write(given)
             assert (kept.size, kept.sha256) == (size, hashlib.sha256(data).digest())
-            assert await store.read_new_body(kept) == data
+            assert await store.body_rows.read_new(kept) == data
     assert path.read_bytes() == data
 
 
@@ -92,8 +93,8 @@ async def test_a_large_message_is_delivered_from_its_file(tmp_path: Path) -> Non
         stored = await accept(store, "erp", body=kept)
         (row,) = stored.deliveries
         assert (row.content, row.body_file, row.size) == (None, kept.file, len(LARGE))
-        assert await store.read_body(row.body_id) == LARGE
-        assert b"".join([piece async for piece in store.stream_body(row.body_id)]) == LARGE
+        assert await store.body_rows.read(row.body_id) == LARGE
+        assert b"".join([piece async for piece in store.body_rows.stream(row.body_id)]) == LARGE
         ((again,), _) = await store.read(read_due, "erp", NOW, 1)
         assert again == row
         ((number, file),) = rows_of(tmp_path, "SELECT id, file FROM body")
@@ -106,7 +107,7 @@ async def test_the_large_body_of_a_hand_over_becomes_a_file_too(tmp_path: Path) 
         stored = await accept(store, made_messages=[inner])
         (row,) = stored.deliveries
         assert row.body_file is not None
-        assert await store.read_body(row.body_id) == LARGE
+        assert await store.body_rows.read(row.body_id) == LARGE
 
 
 async def test_a_body_of_a_refused_or_repeated_message_is_unlinked(tmp_path: Path) -> None:
@@ -127,7 +128,7 @@ async def test_a_body_that_was_kept_and_never_named_is_unlinked_in_the_end(
         await accept(store, "erp", body=named)
         await store.bodies.write(LARGE)
         monkeypatch.setattr(body_files, "ORPHAN_AGE_S", -1.0)
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert files(tmp_path) == [named.file]
 
 
@@ -139,7 +140,7 @@ async def test_orphan_files_are_deleted_at_the_start_and_referenced_ones_are_not
     (tmp_path / "bodies" / ".7.part").write_bytes(b"half")
     async with opened(tmp_path) as store:
         assert files(tmp_path) == [kept.file]
-        assert await store.read_body(int(str(kept.file))) == LARGE
+        assert await store.body_rows.read(int(str(kept.file))) == LARGE
 
 
 async def test_a_file_is_unlinked_after_the_row_that_named_it_and_a_backup_holds_that_back(tmp_path: Path) -> None:
@@ -150,12 +151,12 @@ async def test_a_file_is_unlinked_after_the_row_that_named_it_and_a_backup_holds
         await settle(store, row)
         clock.advance(8 * 86400)
         with store.bodies.locked():
-            await store.run_maintenance({})
+            await store.maintenance.run({})
             assert rows_of(tmp_path, "SELECT count(*) FROM body") == [(0,)]
             assert files(tmp_path) == [kept.file]
         assert files(tmp_path) == []
         with pytest.raises(StoreError, match="is deleted"):
-            await store.read_body(row.body_id)
+            await store.body_rows.read(row.body_id)
 
 
 async def test_a_large_body_is_fsynced_before_its_name_and_its_name_before_the_row_r7(
@@ -183,14 +184,14 @@ async def test_a_backup_is_a_store_of_its_own_with_its_bodies(tmp_path: Path) ->
     async with opened(tmp_path / "var") as store:
         kept = await store.bodies.write(LARGE)
         stored = await accept(store, "erp", body=kept)
-        backup = asyncio.ensure_future(store.backup(tmp_path / "copy"))
+        backup = asyncio.ensure_future(back_up_open(store, tmp_path / "copy"))
         more = [await accept(store, "erp") for _ in range(20)]
         await backup
         with pytest.raises(StoreError):
-            await store.backup(tmp_path / "copy")
+            await back_up_open(store, tmp_path / "copy")
     async with opened(tmp_path / "copy") as copy:
-        assert copy.clean_start
-        assert await copy.read_body(stored.deliveries[0].body_id) == LARGE
+        assert copy.start.clean
+        assert await copy.body_rows.read(stored.deliveries[0].body_id) == LARGE
         rows, _ = await copy.read(read_due, "erp", NOW, 100)
         assert {row.uid for row in rows} <= {stored.uid, *(item.uid for item in more)}
         await check_books(copy)
@@ -209,6 +210,6 @@ async def test_a_vanished_file_is_a_clear_error(tmp_path: Path) -> None:
         (row,) = (await accept(store, "erp", body=kept)).deliveries
         (tmp_path / "bodies" / str(kept.file)).unlink()
         with pytest.raises(StoreError, match="cannot be read"):
-            await store.read_body(row.body_id)
+            await store.body_rows.read(row.body_id)
         with pytest.raises(StoreError, match="cannot be read"):
-            await store.read_new_body(NewBody(file="12345"))
+            await store.body_rows.read_new(NewBody(file="12345"))

@@ -258,7 +258,7 @@ async def test_a_backlog_over_its_limit_refuses_only_who_may_reach_that_target_r
         assert isinstance(refusal, Busy)
         assert "erp" in str(refusal)
         assert store.admission_error(["wms"]) is None
-        store.set_backlog_limit("erp", rows=3)
+        store.backlog.set_limit("erp", rows=3)
         assert store.admission_error(["erp"]) is None
         for target in ("a", "b", "c"):
             for _ in range(2):
@@ -302,10 +302,9 @@ async def test_a_failing_job_fails_only_its_caller(tmp_path: Path) -> None:
 async def test_a_query_that_takes_too_long_is_interrupted(tmp_path: Path) -> None:
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     async with opened(tmp_path) as store:
-        with pytest.raises(Busy, match="too long"):
-            await store.with_reader(
-                lambda reader: reader.query(lambda db: db.execute(endless).fetchone()), seconds=0.02
-            )
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(Busy, match="too long"):
+            patch.setattr("esb.engine.store.store.QUERY_TIMEOUT_S", 0.02)
+            await store.query(lambda db: db.execute(endless).fetchone())
         assert (await store.query(check_accounting_now)).balanced
 
 

@@ -50,7 +50,7 @@ async def test_the_delivery_is_parked_and_holds_no_other(tmp_path: Path, more: s
         assert (b"5.00" in body, b"900.00" in body) == (True, False)
         [file] = bus.bus.store.bodies.folder.iterdir()
         with pytest.raises(BodyDamaged):
-            await bus.bus.store.read_body(int(file.name))  # as for another node
+            await bus.bus.store.body_rows.read(int(file.name))  # as for another node
         with pytest.raises(BodyDamaged):
             await writable_access(bus.bus.store).read_body(None, file.name)
 

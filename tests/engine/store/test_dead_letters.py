@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import msgspec
 import pytest
 from support import held_items
 from support.small_configs import BEGIN, loaded
-from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle, state_of
+from support.store_builders import (
+    NOW,
+    accept,
+    attempt,
+    check_books,
+    delivery,
+    opened,
+    read_backlog,
+    rows_of,
+    settle,
+    state_of,
+)
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import release_held
@@ -19,8 +31,10 @@ from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
+from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import read_due
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 
@@ -181,7 +195,7 @@ async def test_an_edited_parked_delivery_changes_the_bytes_that_wait(tmp_path: P
         await accept(store, delivery("erp", body=b"12345", state="parked", reason="look"))
         (item,) = await held_items.found(store, "parked")
         await held_items.edit(store, item.id, b"123", OperatorAction(what="edit"))
-        assert (await store.read_backlog())["erp"][:2] == (1, 3)
+        assert (await read_backlog(store))["erp"][:2] == (1, 3)
         await check_books(store)
 
 
@@ -209,7 +223,7 @@ async def test_a_released_message_is_planned_again_from_its_edited_bytes(tmp_pat
         await held_items.edit(store, stored.uid, b"<good/>", OperatorAction(what="edit"))
         acted = await held_items.release(store, box, Selection(), RELEASE)  # type: ignore[arg-type]
         assert (acted.count, acted.staged) == (1, True)
-        ((row),) = await store.open_messages(10)
+        ((row),) = await store.staged.open_messages(10)
         assert (row.uid, row.stage, row.body, row.config_hash) == (stored.uid, "release", b"<good/>", "")
         await check_books(store)
         shown = await held_items.show(store, stored.uid)
@@ -234,7 +248,7 @@ async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_
         control = ControlBus(loaded(BEGIN), access, None)
         reported = await release_held(control, {"kind": "dead", "all": True, "reason": "the target is mended"})
         assert reported["released"] == 1000
-        assert (await store.read_backlog())["erp"][0] == 1000
+        assert (await read_backlog(store))["erp"][0] == 1000
         rows, more = await store.read(read_due, "erp", NOW, 1000)
         assert (len(rows), more) == (500, False), "what is live comes next"
         rows, _ = await store.read(read_due, "erp", NOW + 5, 1000)
@@ -255,11 +269,11 @@ async def test_the_expiry_of_something_released_by_hand_is_forgotten(tmp_path: P
 
 async def test_pauses_outlive_a_restart_and_are_noted(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        await store.set_pause("target", "erp", reason="they asked", until=NOW + 60, by="ann")
-        await store.set_pause("route", "orders", reason="wrong map")
-        await store.clear_pause("route", "orders", by="bob")
+        await store.pauses.set_pause("target", "erp", reason="they asked", until=NOW + 60, by="ann")
+        await store.pauses.set_pause("route", "orders", reason="wrong map")
+        await store.pauses.clear_pause("route", "orders", by="bob")
     async with opened(tmp_path) as store:
-        (pause,) = await store.pauses()
+        (pause,) = await store.read(read_pauses)
         assert (pause.scope, pause.name, pause.reason, pause.until, pause.by) == (
             "target", "erp", "they asked", NOW + 60, "ann",
         )  # fmt: skip
@@ -273,8 +287,8 @@ async def test_pauses_outlive_a_restart_and_are_noted(tmp_path: Path) -> None:
 
 async def test_definitions_are_kept_by_their_hash_r11(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
-        await store.save_definition("h1", "table", b"one")
-        await store.save_definition("h1", "table", b"two")
+        await store.write(partial(save_definition, name="h1", kind="table", body=b"one"))
+        await store.write(partial(save_definition, name="h1", kind="table", body=b"two"))
         assert await store.read(engine_queries.definition, "h1") == b"one"
         assert await store.read(engine_queries.definition, "h2") is None
 

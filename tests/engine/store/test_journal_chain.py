@@ -228,7 +228,7 @@ async def test_retention_that_runs_often_seldom_adds_a_record_of_its_own(
     journal.clock.advance(YEARS_S - 40 * 86400 if retained == 2 else 2 * YEARS_S)
     for _ in range(30):
         journal.clock.advance(86400)
-        await journal.store.run_maintenance({})
+        await journal.store.maintenance.run({})
     assert 1 <= len(rows_of(tmp_path, "SELECT 1 FROM action WHERE what = 'retention'")) <= 2
     assert await journal.fault() is None
 

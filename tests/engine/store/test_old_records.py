@@ -29,7 +29,7 @@ async def test_very_old_days_become_one_sum_except_the_last_day_and_days_with_a_
             await settle(store, stored.deliveries[0], "dead" if day == 2 else "delivered")
             clock.advance(DAY)
         clock.advance(731 * DAY)
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         first = int(NOW // DAY)
         days = rows_of(tmp_path, "SELECT hour / 24, n FROM account WHERE entry = 'accepted' ORDER BY 1")
         assert days == [(0, 3), (first + 2, 1), (first + 4, 1)]
@@ -53,10 +53,10 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
         for _ in range(10):
             await store.write(partial(log_action, act=OperatorAction(what="view"), thing="message"))
         clock.advance(731 * DAY)
-        await store.run_maintenance({"orders": Retention(journey=Duration(800 * DAY))})
+        await store.maintenance.run({"orders": Retention(journey=Duration(800 * DAY))})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 30), ("view", 10)]
         clock.advance(70 * DAY + old_records.ACTIONS_STEP_S)
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert rows_of(tmp_path, counts) == [("apply", 1), ("approve", 1), ("lookup", 21)]
         assert rows_of(tmp_path, "SELECT count(*) FROM definition") == [(23,)]
         assert len(await store.query(read_history)) == 22

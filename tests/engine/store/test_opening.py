@@ -223,13 +223,13 @@ async def test_what_was_committed_is_there_after_a_crash(tmp_path: Path) -> None
         await settle(store, stored.deliveries[0])
         await crashed(folder, copy)
     async with opened(copy) as store:
-        assert not store.clean_start
+        assert not store.start.clean
         rows, _ = await store.read(read_due, "wms", NOW, 10)
         assert [row.uid for row in rows] == [stored.uid]
         assert (await accept(store, "erp", key="k")).duplicate
         await check_books(store)
     async with opened(copy) as store:
-        assert store.clean_start
+        assert store.start.clean
 
 
 async def test_row_numbers_are_never_given_out_twice(tmp_path: Path) -> None:
@@ -238,8 +238,8 @@ async def test_row_numbers_are_never_given_out_twice(tmp_path: Path) -> None:
         stored = await accept(store, "erp")
         await settle(store, stored.deliveries[0])
         clock.advance(100 * 86400)
-        await store.run_maintenance({})
-        await store.run_maintenance({})
+        await store.maintenance.run({})
+        await store.maintenance.run({})
         assert rows_of(tmp_path, "SELECT count(*) FROM message") == [(0,)]
     async with opened(tmp_path, clock) as store:
         again = await accept(store, "erp")
@@ -362,7 +362,7 @@ async def test_the_end_of_the_block_leaves_no_thread_whatever_was_raised_in_it(t
             raise KeyError("of the block")
     assert sqlite_threads() == []
     async with opened(tmp_path) as store:
-        assert store.clean_start
+        assert store.start.clean
 
 
 async def test_what_is_submitted_before_the_end_is_written(tmp_path: Path) -> None:
@@ -383,7 +383,7 @@ async def test_a_jump_of_the_wall_clock_is_distinguished_from_downtime_r12(
     async with opened(tmp_path, VirtualClock(NOW)):
         pass
     async with opened(tmp_path, VirtualClock(NOW + gone)) as store:
-        assert store.clock_jump == jump
+        assert store.start.clock_jump == jump
 
 
 @pytest.mark.parametrize("ahead", [0.0, 7200.0, -7200.0, 366 * 86400.0])
@@ -397,7 +397,7 @@ async def test_the_boot_clock_measures_a_jump_exactly_r12(
     monkeypatch.setattr(startup, "_uptime_s", lambda: up() + 86400.0)
     monkeypatch.setattr(clock, "_start", clock._start + 86400.0 + ahead)
     async with opened(tmp_path, clock) as store:  # type: ignore[arg-type]
-        assert store.clock_jump == pytest.approx(ahead, abs=5.0)
+        assert store.start.clock_jump == pytest.approx(ahead, abs=5.0)
 
 
 async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Path) -> None:
@@ -416,7 +416,7 @@ async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Pat
                 await crashed(tmp_path / str(number), tmp_path / str(number + 1))
             else:
                 assert [item.row for item in rows] == [other.row]
-                assert store.poisoned == 1
+                assert store.start.poisoned == 1
                 (group,) = await held_items.groups(store, "parked")
                 assert "died 3 times" in group.reason
                 await check_books(store)
@@ -436,7 +436,7 @@ async def test_a_batch_is_parked_whole_when_one_member_was_under_way_at_three_cr
             await crashed(tmp_path / str(number), tmp_path / str(number + 1))
     async with opened(tmp_path / "3") as store:
         assert [item.row for item in (await store.read(read_due, "erp", NOW, 10))[0]] == [other]
-        assert store.poisoned == 2
+        assert store.start.poisoned == 2
         assert len(await held_items.groups(store, "parked")) == 1
         await check_books(store)
 
@@ -462,15 +462,15 @@ async def test_claims_and_bodies_under_way_at_a_crash_are_counted_r15(tmp_path: 
         store.inflight.leave(done)
         await crashed(tmp_path / "0", tmp_path / "1")
     async with opened(tmp_path / "1") as store:
-        assert store.count_crashes("claim", "f1") == 1
-        assert store.count_crashes("body", b"\x01" * 32) == 1
-        assert store.count_crashes("claim", "f2") == 0
+        assert store.crashes.count("claim", "f1") == 1
+        assert store.crashes.count("body", b"\x01" * 32) == 1
+        assert store.crashes.count("claim", "f2") == 0
         store.inflight.enter("claim", "f1")
         await crashed(tmp_path / "1", tmp_path / "2")
     clock = VirtualClock(NOW + 3700)
     async with opened(tmp_path / "2", clock) as store:
-        assert store.count_crashes("claim", "f1") == 2
-        assert store.count_crashes("body", b"\x01" * 32) == 0
+        assert store.crashes.count("claim", "f1") == 2
+        assert store.crashes.count("body", b"\x01" * 32) == 0
 
 
 def test_the_crash_journal_survives_the_process_and_keeps_to_its_size(tmp_path: Path) -> None:
@@ -497,7 +497,7 @@ async def test_a_stopped_store_is_read_without_being_changed(tmp_path: Path) -> 
         assert reader.query(check_accounting_now).balanced
         assert [row.uid for row in reader.query(message_queries.messages, state="dead")] == [stored.uid]
         assert [group.count for group in reader.query(dead_letter_queries.group_dead_letters, "dead")] == [1]
-        assert reader.node()[0].startswith("node-")
+        assert reader.node().startswith("node-")
     assert (tmp_path / "esb.db").read_bytes() == before
     with pytest.raises(StoreError, match="there is no store"), open_reader(tmp_path / "none"):
         pass

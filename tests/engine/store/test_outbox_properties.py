@@ -134,7 +134,7 @@ class Outbox(RuleBasedStateMachine):
     def split(self, parts: list[str]) -> None:
         new = message(stage="split:1", accepted_at=self.clock.now())
         self.taken(self.do(self.store.accept(Acceptance(message=new))))
-        row = next(item for item in self.do(self.store.open_messages(100)) if item.uid == new.uid)
+        row = next(item for item in self.do(self.store.staged.open_messages(100)) if item.uid == new.uid)
         for index, kind in enumerate(parts, 1):
             more: dict[str, Any] = {"made": "part", "part": index, "parent": new.uid, "accepted_at": new.accepted_at}
             made = message("erp", **more) if kind == "erp" else message(state="quarantined", reason="bad", **more)
@@ -143,7 +143,7 @@ class Outbox(RuleBasedStateMachine):
                 message=row, made=[made], next_index=index, stage="" if last else "split:1",
                 state="split" if last else "open",
             )  # fmt: skip
-            self.hand.update({item.row: item for item in self.do(self.store.save_progress(progress))})
+            self.hand.update({item.row: item for item in self.do(self.store.staged.save_progress(progress))})
 
     @precondition(lambda self: self.hand)
     @rule(data=st.data())
@@ -194,9 +194,9 @@ class Outbox(RuleBasedStateMachine):
     @rule(box=st.sampled_from(["dead", "parked", "quarantine"]), place=st.none() | st.sampled_from(TARGETS))
     def release(self, box: str, place: str | None) -> None:
         self.do(held_items.release(self.store, box, Selection(target=place), OperatorAction(what="release")))  # type: ignore[arg-type]
-        for row in self.do(self.store.open_messages(1000)):
+        for row in self.do(self.store.staged.open_messages(1000)):
             if row.stage == "release":
-                self.do(self.store.save_progress(Progress(message=row, deliveries=[delivery("wms")])))
+                self.do(self.store.staged.save_progress(Progress(message=row, deliveries=[delivery("wms")])))
 
     @rule(box=st.sampled_from(["dead", "parked", "quarantine"]), place=st.none() | st.sampled_from(TARGETS))
     def discard(self, box: str, place: str | None) -> None:
@@ -221,14 +221,14 @@ class Outbox(RuleBasedStateMachine):
     def prune(self, days: float) -> None:
         self.clock.advance(days * DAY)
         for _ in range(2):
-            self.do(self.store.run_maintenance({"orders": Retain}))  # type: ignore[dict-item]
+            self.do(self.store.maintenance.run({"orders": Retain}))  # type: ignore[dict-item]
 
     @rule()
     def close_and_open(self) -> None:
         self.close()
         self.hand.clear()
         self.open()
-        assert self.store.clean_start
+        assert self.store.start.clean
 
     @rule()
     def crash_and_open(self) -> None:
@@ -240,7 +240,7 @@ class Outbox(RuleBasedStateMachine):
         self.folder = after
         self.hand.clear()
         self.open()
-        assert not self.store.clean_start
+        assert not self.store.start.clean
 
     @invariant()
     def the_books_balance(self) -> None:

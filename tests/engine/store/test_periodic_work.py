@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from support.page_client import read_page
+from support.store_builders import read_backlog
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
@@ -82,8 +83,8 @@ async def test_costs_do_not_grow_with_dead_parked_and_quarantined_messages(
             "parked show": lambda: show_held(control, {"kind": "parked", "limit": 3}),
             "quarantine show": lambda: show_held(control, {"kind": "quarantine", "limit": 3}),
             "new dead letters": lambda: fill(bus, 1),
-            "pruning": lambda: bus.bus.store.run_maintenance({"orders": bus.bus.config.defaults.retain}),
-            "backlog": bus.bus.store.read_backlog,
+            "pruning": lambda: bus.bus.store.maintenance.run({"orders": bus.bus.config.defaults.retain}),
+            "backlog": lambda: read_backlog(bus.bus.store),
         }
         costs = []
         for rounds in (12, 90):
@@ -103,9 +104,9 @@ async def test_an_idle_store_empties_its_write_ahead_log(tmp_path: Path) -> None
             await bus.send("orders", '{"known": true}' + " " * 50_000)
         await bus.settled()
         store = bus.bus.store
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert (store.folder / "esb.db-wal").stat().st_size > 3_000_000
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert (store.folder / "esb.db-wal").stat().st_size < 100_000
 
 

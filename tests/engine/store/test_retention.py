@@ -11,11 +11,13 @@ from support.store_builders import NOW, accept, attempt, check_books, delivery, 
 
 from esb.admin.store import config_history, dead_letters, message_queries
 from esb.clock import VirtualClock
+from esb.engine.outbound import park_unknown_targets
 from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.store import maintenance, retention
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
+from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import OpenMessage, Progress
@@ -56,9 +58,9 @@ async def test_the_body_goes_before_the_journey_and_the_accounts_keep_their_sums
     async with opened(tmp_path, clock) as store:
         uid = await done(store, keys={"order": "4711"})
         clock.advance(6 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 0
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 0
         clock.advance(2 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 1
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 1
         assert counts(tmp_path) == (0, 1, 1)
         journey = await store.query(read_journey, uid)
         assert journey is not None
@@ -66,7 +68,7 @@ async def test_the_body_goes_before_the_journey_and_the_accounts_keep_their_sums
         assert [row.uid for row in await store.query(message_queries.messages, key="4711")] == [uid]
         await check_books(store)
         clock.advance(84 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).journeys == 1
+        assert (await store.maintenance.run({"orders": Retain()})).journeys == 1
         assert counts(tmp_path) == (0, 0, 0)
         assert await store.query(message_queries.messages, key="4711") == []
         account = await store.query(check_accounting_now)
@@ -82,12 +84,12 @@ async def test_time_counts_from_the_last_outcome(tmp_path: Path) -> None:
         stored = await accept(store, "erp", "wms")
         await settle(store, stored.deliveries[0])
         clock.advance(30 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 0
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 0
         await settle(store, stored.deliveries[1])
         clock.advance(6 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 0
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 0
         clock.advance(2 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 1
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 1
 
 
 async def test_held_items_never_expire_unless_the_route_says_so(tmp_path: Path) -> None:
@@ -99,9 +101,9 @@ async def test_held_items_never_expire_unless_the_route_says_so(tmp_path: Path) 
         await accept(store, state="unmatched", reason="no case")
         await accept(store, delivery("erp", state="parked", reason="look"))
         clock.advance(400 * DAY)
-        await store.run_maintenance({"orders": Retain()})
+        await store.maintenance.run({"orders": Retain()})
         assert counts(tmp_path) == (4, 4, 2)
-        assert (await store.run_maintenance({"orders": Retain(dead=300 * DAY)})).journeys == 3
+        assert (await store.maintenance.run({"orders": Retain(dead=300 * DAY)})).journeys == 3
         assert counts(tmp_path) == (1, 1, 1)
         assert rows_of(tmp_path, "SELECT count(*) FROM attempt") == [(0,)]
         await check_books(store)
@@ -114,7 +116,7 @@ async def test_an_expired_dead_letter_no_longer_blocks_its_key(tmp_path: Path) -
         await settle(store, head.deliveries[0], "dead", reason="no")
         follower = await accept(store, delivery("erp", order_key="k"))
         clock.advance(10 * DAY)
-        await store.run_maintenance({"orders": Retain(dead=DAY)})
+        await store.maintenance.run({"orders": Retain(dead=DAY)})
         rows, _ = await store.read(read_due, "erp", clock.now(), 10)
         assert [row.uid for row in rows] == [follower.uid]
         await check_books(store)
@@ -124,20 +126,20 @@ async def test_a_parent_goes_after_its_last_part(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         parent = await accept(store, stage="split:1")
-        (staged,) = await store.open_messages(1)
-        rows = await store.save_progress(_split(staged, "erp"))
+        (staged,) = await store.staged.open_messages(1)
+        rows = await store.staged.save_progress(_split(staged, "erp"))
         clock.advance(8 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 0
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 0
         await settle(store, rows[0])
         clock.advance(8 * DAY)
-        gone = await store.run_maintenance({"orders": Retain()})
+        gone = await store.maintenance.run({"orders": Retain()})
         assert gone.bodies >= 1
         clock.advance(2 * 3600)
-        gone = await store.run_maintenance({"orders": Retain()})
+        gone = await store.maintenance.run({"orders": Retain()})
         assert counts(tmp_path)[0] == 0
         for _ in range(3):
             clock.advance(91 * DAY)
-            await store.run_maintenance({"orders": Retain()})
+            await store.maintenance.run({"orders": Retain()})
         assert counts(tmp_path) == (0, 0, 0)
         assert await store.read(message_state, parent.uid) is None
         await check_books(store)
@@ -155,19 +157,19 @@ async def test_a_route_that_is_no_longer_in_the_configuration_is_pruned_by_the_u
     async with opened(tmp_path, clock) as store:
         await done(store, route="gone")
         clock.advance(8 * DAY)
-        assert (await store.run_maintenance({})).bodies == 1
+        assert (await store.maintenance.run({})).bodies == 1
 
 
 async def test_messages_of_a_removed_route_are_kept_as_long_as_it_said(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         await done(store, route="gone")
-        await store.run_maintenance({"gone": Retain(body=365 * DAY, journey=1000 * DAY)})
+        await store.maintenance.run({"gone": Retain(body=365 * DAY, journey=1000 * DAY)})
     async with opened(tmp_path, clock) as store:
         clock.advance(300 * DAY)
-        assert (await store.run_maintenance({"orders": Retain()})).bodies == 0
+        assert (await store.maintenance.run({"orders": Retain()})).bodies == 0
         clock.advance(100 * DAY)
-        gone = await store.run_maintenance({"orders": Retain()})
+        gone = await store.maintenance.run({"orders": Retain()})
         assert (gone.bodies, gone.journeys) == (1, 0)
 
 
@@ -177,12 +179,12 @@ async def test_the_ledger_remembers_how_a_pruned_message_ended(tmp_path: Path) -
         uid = await done(store, key="k", once_for=365 * DAY)
         clock.advance(100 * DAY)
         for _ in range(2):
-            await store.run_maintenance({"orders": Retain()})
+            await store.maintenance.run({"orders": Retain()})
         assert await store.read(message_state, uid) is None
         again = await accept(store, "erp", key="k")
         assert (again.duplicate, again.uid, again.state) == (True, uid, "done")
         clock.advance(300 * DAY)
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert rows_of(tmp_path, "SELECT count(*) FROM ledger") == [(0,)]
 
 
@@ -197,12 +199,12 @@ async def test_the_oldest_closed_bodies_go_first_when_space_runs_out(tmp_path: P
             assert stored.state == "done"
         open_one = await accept(store, "erp", body=await store.bodies.write(b"x" * 100_000), route="r0")
         before = await store.query(retention.count_used_bytes)
-        await store.run_maintenance({"r0": Retain(), "r1": Retain()}, before)
+        await store.maintenance.run({"r0": Retain(), "r1": Retain()}, before)
         assert counts(tmp_path)[0] == 21
-        await store.run_maintenance({"r0": Retain(), "r1": Retain()}, before // 2)
+        await store.maintenance.run({"r0": Retain(), "r1": Retain()}, before // 2)
         assert counts(tmp_path)[0] < 21
         assert len(list((tmp_path / "bodies").iterdir())) == counts(tmp_path)[0]
-        assert await store.read_body(open_one.deliveries[0].body_id) == b"x" * 100_000
+        assert await store.body_rows.read(open_one.deliveries[0].body_id) == b"x" * 100_000
         await check_books(store)
 
 
@@ -212,7 +214,7 @@ async def test_the_space_of_one_route_takes_nothing_from_the_others(tmp_path: Pa
         for number in range(20):
             await accept(store, body=await store.bodies.write(bytes([number]) * 100_000), route=f"r{number % 2}")
             clock.advance(1)
-        await store.run_maintenance({"r0": Retain(space=350_000), "r1": Retain()})
+        await store.maintenance.run({"r0": Retain(space=350_000), "r1": Retain()})
         left = "SELECT route, min(closed_at), count(*) FROM message WHERE body IS NOT NULL GROUP BY 1 ORDER BY 1"
         assert rows_of(tmp_path, left) == [("r0", NOW + 14, 3), ("r1", NOW + 1, 10)]
 
@@ -224,7 +226,7 @@ async def test_pruning_goes_in_chunks_until_it_has_caught_up(tmp_path: Path, mon
         for _ in range(30):
             await done(store)
         clock.advance(100 * DAY)
-        gone = await store.run_maintenance({"orders": Retain()})
+        gone = await store.maintenance.run({"orders": Retain()})
         assert (gone.bodies, gone.journeys) == (30, 30)
         await check_books(store)
 
@@ -240,7 +242,7 @@ async def test_the_file_does_not_grow_when_as_much_goes_as_comes(
             for _ in range(40):
                 await accept(store, data=b"x" * 5000)
             clock.advance(100 * DAY)
-            await store.run_maintenance({"orders": Retain()})
+            await store.maintenance.run({"orders": Retain()})
             await store.write(lambda transaction: None)
             (pages,) = rows_of(tmp_path, "PRAGMA page_count")[0]
             sizes.append(pages)
@@ -256,7 +258,7 @@ async def test_free_pages_are_given_back_to_the_file_system(tmp_path: Path, monk
         (before,) = rows_of(tmp_path, "PRAGMA page_count")[0]
         clock.advance(100 * DAY)
         for _ in range(30):
-            await store.run_maintenance({"orders": Retain()})
+            await store.maintenance.run({"orders": Retain()})
         (after,) = rows_of(tmp_path, "PRAGMA page_count")[0]
         assert after < before // 2
         await check_books(store)
@@ -267,7 +269,7 @@ async def test_a_wal_that_has_grown_is_emptied(tmp_path: Path, monkeypatch: pyte
     async with opened(tmp_path) as store:
         await accept(store, "erp")
         assert (tmp_path / "esb.db-wal").stat().st_size > 0
-        await store.run_maintenance({})
+        await store.maintenance.run({})
         assert (tmp_path / "esb.db-wal").stat().st_size < 100_000
         assert (tmp_path / "esb.db-wal").exists()
 
@@ -279,7 +281,7 @@ async def test_old_entries_of_the_accounts_are_kept_by_the_day(tmp_path: Path) -
             await done(store, accepted_at=NOW + 3600 * hour)
         (before,) = rows_of(tmp_path, "SELECT count(*) FROM account")[0]
         clock.advance(120 * DAY)
-        await store.run_maintenance({"orders": Retain(journey=1000 * DAY)})
+        await store.maintenance.run({"orders": Retain(journey=1000 * DAY)})
         (after,) = rows_of(tmp_path, "SELECT count(*) FROM account")[0]
         assert after < before / 5
         await check_books(store)
@@ -305,10 +307,10 @@ async def test_configurations_that_differ_only_in_rows_are_deleted_when_no_messa
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
         before = "first"
-        await store.save_definition(before, "table", b"")
+        await store.write(partial(save_definition, name=before, kind="table", body=b""))
         for number in range(60):
             name, what = f"rows {number}", "apply" if number == 5 else "lookup"
-            await store.save_definition(name, "table", b"")
+            await store.write(partial(save_definition, name=name, kind="table", body=b""))
             await store.write(partial(config_history.save_plan, plan=Plan(before, name), act=OperatorAction(what=what)))
             clock.advance(600)
             if number in (0, 10):
@@ -317,7 +319,7 @@ async def test_configurations_that_differ_only_in_rows_are_deleted_when_no_messa
                     await settle(store, sent.deliveries[0])
             before = name
         clock.advance(30 * DAY)
-        await store.run_maintenance({})  # the body of the first message goes
+        await store.maintenance.run({})  # the body of the first message goes
         [(left,)] = rows_of(tmp_path, "SELECT group_concat(hash) FROM definition WHERE kind = 'table' ORDER BY at")
         assert left.split(",") == ["first", "rows 5", "rows 10", *(f"rows {number}" for number in range(39, 60))]
 
@@ -331,7 +333,7 @@ async def test_a_source_id_remembers_the_reply_and_the_end_of_its_pruned_message
         await settle(store, first.deliveries[0], reply=thanks)
         clock.advance(80 * DAY)
         for _ in range(2):
-            await store.run_maintenance({"orders": Retain(body=DAY, journey=DAY)})
+            await store.maintenance.run({"orders": Retain(body=DAY, journey=DAY)})
         assert await store.read(message_state, first.uid) is None
         for claim in ("a", "b"):
             again = await accept(store, "erp", source_id=claim)
@@ -344,9 +346,9 @@ async def test_attempts_go_with_a_delivery_that_was_released_and_ended_untried(t
         [row] = (await accept(store, "erp")).deliveries
         await settle(store, row, "dead", attempt=attempt())
         await store.write(partial(dead_letters.release_deliveries, rows=[row.row], act=OperatorAction(what="release")))
-        await store.park_unknown_targets([])
+        await park_unknown_targets(store, [])
         await store.write(partial(dead_letters.discard_deliveries, rows=[row.row], act=OperatorAction(what="discard")))
         assert rows_of(tmp_path, "SELECT d.attempts, count(*) FROM delivery d, attempt") == [(0, 1)]
         clock.advance(91 * DAY)
-        assert (await store.run_maintenance({})).journeys == 1
+        assert (await store.maintenance.run({})).journeys == 1
         assert rows_of(tmp_path, "SELECT count(*) FROM attempt") == [(0,)]

@@ -15,6 +15,7 @@ from support.store_builders import (
     delivery,
     message,
     opened,
+    read_backlog,
     rows_of,
     settle,
     settle_all,
@@ -22,7 +23,9 @@ from support.store_builders import (
 )
 
 from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.dead_letters import retry_now
 from esb.clock import VirtualClock
+from esb.engine.outbound import park_unknown_targets
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox import engine_queries
@@ -44,7 +47,7 @@ async def test_outcomes_of_one_batch_close_their_messages_together(tmp_path: Pat
         several = [await accept(store, *("a", "b", "c")[: 1 + number % 3]) for number in range(30)]
         settled = await settle_all(store, [row for stored in several for row in stored.deliveries])
         assert {item.state for item in settled} == {"done"}
-        assert await store.read_backlog() == {}
+        assert await read_backlog(store) == {}
         await check_books(store)
 
 
@@ -141,7 +144,7 @@ async def test_a_parked_delivery_waits_in_the_accounts_and_keeps_its_message_ope
         stored = await accept(store, "erp", delivery("wms", state="parked", reason="a person must look"))
         assert [row.target for row in stored.deliveries] == ["erp"]
         assert (await settle(store, stored.deliveries[0], "parked", reason="plugin fault")).state == "open"
-        assert {name: item[0] for name, item in (await store.read_backlog()).items()} == {"erp": 1, "wms": 1}
+        assert {name: item[0] for name, item in (await read_backlog(store)).items()} == {"erp": 1, "wms": 1}
         await check_books(store)
 
 
@@ -294,7 +297,7 @@ async def test_the_backlog_says_rows_bytes_and_the_oldest_also_of_what_is_tried_
         (old,) = (await accept(store, delivery("erp", body=b"12345"))).deliveries
         await accept(store, delivery("erp", body=b"123", due=NOW + 60), accepted_at=NOW + 60)
         await settle(store, old, "due", due=NOW + 9999, attempt=attempt())
-        assert await store.read_backlog() == {"erp": (2, 8, NOW)}
+        assert await read_backlog(store) == {"erp": (2, 8, NOW)}
 
 
 async def test_retry_clocks_are_cleared_when_an_operator_says_so(tmp_path: Path) -> None:
@@ -303,7 +306,7 @@ async def test_retry_clocks_are_cleared_when_an_operator_says_so(tmp_path: Path)
             (row,) = (await accept(store, "erp")).deliveries
             await settle(store, row, "due", due=NOW + 3600, attempt=attempt())
         await accept(store, delivery("wms", due=NOW + 3600))
-        assert await store.retry_now("erp") == 3
+        assert await store.write_in_chunks(lambda transaction, limit: retry_now(transaction, "erp", limit)) == 3
         assert len((await store.read(read_due, "erp", NOW, 10))[0]) == 3
         assert await store.read(read_due, "wms", NOW, 10) == ([], False)
 
@@ -314,11 +317,11 @@ async def test_rows_of_a_target_that_is_gone_are_parked_as_no_target_r11(tmp_pat
             await accept(store, delivery("old", order_key=key))
         await accept(store, "old", "erp")
     async with opened(tmp_path) as store:
-        assert await store.park_unknown_targets(["erp"]) == 3
+        assert await park_unknown_targets(store, ["erp"]) == 3
         (group,) = await held_items.groups(store, "parked")
         assert (group.target, group.count) == ("old", 3)
         assert group.reason.startswith("no-target")
-        assert (await store.read_backlog())["old"][0] == 3
+        assert (await read_backlog(store))["old"][0] == 3
         await check_books(store)
 
 

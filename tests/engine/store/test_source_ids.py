@@ -35,7 +35,7 @@ async def work(store: Store, clock: VirtualClock, hours: Iterable[int], *sources
     for hour in hours:
         await asyncio.gather(*(is_known(store, f"{n}\0{hour}", name) for name in sources for n in range(3)))
         clock.advance(HOUR)
-        await store.run_maintenance({}, id_lifetimes=LIFETIMES)
+        await store.maintenance.run({}, id_lifetimes=LIFETIMES)
 
 
 def count_ids(folder: Path, source: str = QUEUE) -> int:
@@ -51,7 +51,7 @@ async def test_only_a_source_that_declares_a_lifetime_loses_ids_before_ninety_da
         assert await is_known(store, "0\00012")
         assert not await is_known(store, "0\00011")
         clock.advance(89 * DAY)
-        await store.run_maintenance({}, id_lifetimes=LIFETIMES)
+        await store.maintenance.run({}, id_lifetimes=LIFETIMES)
         assert await is_known(store, "0\0000", f"{QUEUE}.1")
 
 
@@ -69,7 +69,7 @@ async def test_a_repeat_is_recognised_after_weeks_without_the_source(tmp_path: P
         for day in range(21 if is_running else 0):
             await work(store, clock, [day], "route.other")
             clock.advance(DAY)
-        await store.run_maintenance({}, id_lifetimes=LIFETIMES)
+        await store.maintenance.run({}, id_lifetimes=LIFETIMES)
         await work(store, clock, range(100, 106), QUEUE)  # the repeat need not be the first message
         assert await is_known(store, "not acknowledged")
 
@@ -84,10 +84,10 @@ async def test_ids_that_were_saved_without_a_lifetime_are_deleted_over_several_r
     monkeypatch.setattr(maintenance, "PRUNE_TIME_S", 0.0)
     async with opened(tmp_path) as store:
         await store.write(lambda transaction: transaction.db.executemany(insert, rows).rowcount)
-        await store.run_maintenance({}, id_lifetimes=LIFETIMES)
+        await store.maintenance.run({}, id_lifetimes=LIFETIMES)
         assert count_ids(tmp_path) == 100
         for _ in range(30):
-            await store.run_maintenance({}, id_lifetimes=LIFETIMES)
+            await store.maintenance.run({}, id_lifetimes=LIFETIMES)
         assert rows_of(tmp_path, "SELECT key, expires FROM ledger ORDER BY expires DESC") == rows[:10]
 
 

@@ -38,7 +38,7 @@ async def run_hours(
         now = clock.now()
         await asyncio.gather(*(accept(store, data=BODY, accepted_at=now, source="route.orders", **key) for key in keys))
         clock.advance(HOUR)
-        await store.run_maintenance(ROUTES, space, **more)
+        await store.maintenance.run(ROUTES, space, **more)
 
 
 def assert_newest_bodies_have_their_share(folder: Path, clock: VirtualClock, space: int = SPACE) -> None:
@@ -53,15 +53,15 @@ async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is
     async with opened(tmp_path, clock) as store:
         await run_hours(store, clock, 16)
         assert rows_of(tmp_path, "SELECT count(*), count(body) < 800 FROM message") == [(800, 1)]
-        await store.check_space()
+        await store.maintenance.check_space()
         await run_hours(store, clock, 50)
         assert_newest_bodies_have_their_share(tmp_path, clock)
         assert await store.query(retention.count_used_bytes) <= SPACE
         with pytest.raises(EsbError, match="the oldest journeys are deleted"):
-            await store.check_space()
+            await store.maintenance.check_space()
         await check_books(store)
-        await store.run_maintenance(ROUTES, 2 * SPACE)
-        await store.check_space()
+        await store.maintenance.run(ROUTES, 2 * SPACE)
+        await store.maintenance.check_space()
 
 
 @pytest.mark.parametrize("field", ["source_id", "key"])
@@ -76,7 +76,7 @@ async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_i
         assert_newest_bodies_have_their_share(tmp_path, clock)
         assert rows_of(tmp_path, "SELECT count(*) > 500 FROM message WHERE body IS NULL") == [(1,)]
         with pytest.raises(EsbError, match="source message ids, idempotency keys"):
-            await store.check_space()
+            await store.maintenance.check_space()
 
 
 @pytest.mark.slow
@@ -107,12 +107,12 @@ async def test_a_quiet_route_keeps_bodies_that_are_newer_than_those_of_a_busy_on
 async def test_bodies_have_no_share_on_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with opened(tmp_path) as store:
         await accept(store, data=BODY)
-        await store.run_maintenance(ROUTES, 100_000)
+        await store.maintenance.run(ROUTES, 100_000)
         assert rows_of(tmp_path, "SELECT count(*) FROM body") == [(1,)]
         monkeypatch.setattr(DiskReserve, "free_bytes", lambda self: -1)
         monkeypatch.setattr("esb.engine.store.sqlite.disk_reserve.CHECK_INTERVAL_S", 0.0)
         assert store.refusal is not None
-        await store.run_maintenance(ROUTES, 100_000)
+        await store.maintenance.run(ROUTES, 100_000)
         assert rows_of(tmp_path, "SELECT count(*) FROM body") == [(0,)]
 
 
@@ -122,7 +122,7 @@ async def test_one_run_deletes_all_expired_keys(tmp_path: Path, monkeypatch: pyt
     async with opened(tmp_path, clock) as store:
         await run_hours(store, clock, 1, "key")
         clock.advance(7 * 24 * HOUR)
-        await store.run_maintenance(ROUTES)
+        await store.maintenance.run(ROUTES)
         assert rows_of(tmp_path, "SELECT count(*) FROM ledger") == [(0,)]
 
 
@@ -137,12 +137,12 @@ async def test_runs_that_end_during_a_measurement_keep_the_share_of_bodies_and_r
         monkeypatch.setattr(space_limit, "QUICK_S", -60.0)  # every measurement is followed by a pause
         for _ in range(60):
             pages.clear()
-            await store.run_maintenance(ROUTES, SPACE // 3)
+            await store.maintenance.run(ROUTES, SPACE // 3)
         [(messages, bodies)] = rows_of(tmp_path, "SELECT count(*), count(body) FROM message")
         assert bodies + 50 >= SPACE / 3 / 4 / (len(BODY) + 400)
         assert messages < 800
         with pytest.raises(EsbError, match="raise `retain.space`"):
-            await store.check_space()
+            await store.maintenance.check_space()
 
 
 async def test_the_report_ends_when_only_bodies_give_way_again(tmp_path: Path) -> None:
@@ -150,13 +150,13 @@ async def test_the_report_ends_when_only_bodies_give_way_again(tmp_path: Path) -
     async with opened(tmp_path, clock) as store:
         await run_hours(store, clock, 10)
         used = await store.query(retention.count_used_bytes)
-        await store.run_maintenance(ROUTES, used // 5)
+        await store.maintenance.run(ROUTES, used // 5)
         with pytest.raises(EsbError, match="larger than it may be"):
-            await store.check_space()
+            await store.maintenance.check_space()
         clock.advance(25 * HOUR)
         await asyncio.gather(*(accept(store, data=BODY * 10, accepted_at=clock.now()) for _ in range(40)))
-        await store.run_maintenance(ROUTES, await store.query(retention.count_used_bytes) - 1)
-        await store.check_space()
+        await store.maintenance.run(ROUTES, await store.query(retention.count_used_bytes) - 1)
+        await store.maintenance.check_space()
 
 
 async def test_the_log_says_once_a_day_that_bodies_are_deleted_early(

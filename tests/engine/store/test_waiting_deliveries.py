@@ -51,15 +51,15 @@ async def test_retention_keeps_a_delivery_beside_a_held_one_r10(tmp_path: Path) 
     async with opened(tmp_path, clock) as store:
         stored = await accept(store, "audit", state="unmatched", reason="no case is true")
         clock.advance(2 * DAY)
-        await store.run_maintenance({"orders": Keep(dead=DAY)})
+        await store.maintenance.run({"orders": Keep(dead=DAY)})
         await check_books(store)
         ((row,), _) = await store.read(read_due, "audit", clock.now(), 10)
         await settle(store, row)
         clock.advance(DAY - 60)
-        await store.run_maintenance({"orders": Keep(dead=DAY)})
+        await store.maintenance.run({"orders": Keep(dead=DAY)})
         assert await state_of(store, stored.uid) == "unmatched", "kept from its last outcome on"
         clock.advance(120)
-        await store.run_maintenance({"orders": Keep(dead=DAY)})
+        await store.maintenance.run({"orders": Keep(dead=DAY)})
         assert rows_of(tmp_path, "SELECT count(*) FROM message") == [(0,)]
         await check_books(store)
 
@@ -70,7 +70,7 @@ async def test_a_discard_keeps_the_body_of_a_waiting_delivery_r10(tmp_path: Path
         await accept(store, "audit", state="unmatched", reason="no case is true")
         await held_items.discard(store, "parked", Selection(), OperatorAction(what="discard", why="known"))
         clock.advance(8 * DAY)
-        await store.run_maintenance({"orders": Keep()})
+        await store.maintenance.run({"orders": Keep()})
         ((row,), _) = await store.read(read_due, "audit", clock.now(), 10)
         assert row.content == b"<order/>"
         await check_books(store)
@@ -84,15 +84,15 @@ async def test_parents_of_a_held_part_do_not_stop_the_pruning_of_others_r10(
     async with opened(tmp_path, clock) as store:
         for _ in range(5):
             parent = await accept(store, stage="split:1")
-            (staged,) = await store.open_messages(10)
+            (staged,) = await store.staged.open_messages(10)
             part = message(made="part", parent=parent.uid, part=1, last=True, state="quarantined", reason="bad row")
-            await store.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
+            await store.staged.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
         clock.advance(1)
         for _ in range(20):
             await settle_all(store, (await accept(store, "a")).deliveries)
         clock.advance(30 * DAY)
         for _ in range(2):
-            await store.run_maintenance({"orders": Keep()})
+            await store.maintenance.run({"orders": Keep()})
             clock.advance(7200)
         assert rows_of(tmp_path, "SELECT count(*) FROM message WHERE state = 'done' AND body IS NOT NULL") == [(0,)]
 
@@ -102,8 +102,8 @@ async def test_a_second_edit_leaves_the_body_that_was_planned_with_the_first(tmp
         stored = await accept(store, state="quarantined", reason="not json", data=b"{bad")
         await held_items.edit(store, stored.uid, b'{"a":1}', ACT)
         await held_items.release(store, "quarantine", Selection(ids=(stored.uid,)), ACT)
-        (staged,) = await store.open_messages(10)
-        await store.save_progress(
+        (staged,) = await store.staged.open_messages(10)
+        await store.staged.save_progress(
             Progress(message=staged, deliveries=[delivery("audit")], state="unmatched", reason="no case is true")
         )
         await held_items.edit(store, stored.uid, b'{"a":2}', ACT)
@@ -131,10 +131,12 @@ async def test_an_outcome_does_not_close_a_message_that_waits_to_be_planned_agai
     async with opened(tmp_path) as store:
         stored = await accept(store, "a", "b", state="unmatched", reason="no case is true")
         await held_items.release(store, "parked", Selection(ids=(stored.uid,)), ACT)
-        (staged,) = await store.open_messages(10)
+        (staged,) = await store.staged.open_messages(10)
         await settle(store, stored.deliveries[0])
         assert await state_of(store, stored.uid) == "open"
-        await store.save_progress(Progress(message=staged, deliveries=[delivery("a"), delivery("b"), delivery("c")]))
+        await store.staged.save_progress(
+            Progress(message=staged, deliveries=[delivery("a"), delivery("b"), delivery("c")])
+        )
         await check_books(store)
         for target in ("b", "c"):
             ((row,), _) = await store.read(read_due, target, NOW, 10)
@@ -146,13 +148,13 @@ async def test_an_outcome_does_not_close_a_message_that_waits_to_be_planned_agai
 async def test_a_row_that_is_committed_late_does_not_stand_before_an_earlier_one_r14(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         parent = await accept(store, stage="split:1")
-        (staged,) = await store.open_messages(10)
+        (staged,) = await store.staged.open_messages(10)
         part = message(delivery("a", order_key="K"), made="part", parent=parent.uid, part=1)
         other = asyncio.ensure_future(accept(store, "z"))
         for _ in range(3):
             await asyncio.sleep(0)
         job = asyncio.ensure_future(
-            store.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
+            store.staged.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
         )
         late = asyncio.ensure_future(accept(store, delivery("a", order_key="K")))
         await asyncio.gather(other, job, late)
@@ -189,7 +191,7 @@ async def test_a_body_that_cannot_be_removed_stops_nothing_r7(tmp_path: Path, mo
 
         monkeypatch.setattr(Path, "unlink", refusing)
         clock.advance(8 * DAY)
-        await asyncio.wait_for(store.run_maintenance({"orders": Keep()}), 60)
+        await asyncio.wait_for(store.maintenance.run({"orders": Keep()}), 60)
         await asyncio.wait_for(accept(store, "a"), 60)
 
 

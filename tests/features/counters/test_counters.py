@@ -17,7 +17,7 @@ from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.status import read_status
 from esb.admin.operation.pauses import resume
 from esb.admin.request_parsing import BadRequest, NotFound
-from esb.admin.store.backup import restore
+from esb.admin.store.backup import back_up_open, restore
 from esb.cli.offline_store import call_stores
 from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.config.loader import load
@@ -64,7 +64,7 @@ async def test_after_a_restore_no_counter_gives_a_number_until_it_is_set_or_conf
     config = load(write_config(tmp_path, shipping(), {}), registry)
     async with open_config_harness(config, registry, tmp_path / "first") as bus:
         await ship(bus)
-        await bus.bus.store.backup(tmp_path / "backup")
+        await back_up_open(bus.bus.store, tmp_path / "backup")
     restored = restore(tmp_path / "backup", tmp_path / "second" / "var", bus.clock.now())
     assert "2 counters wait until you set or confirm them" in str(restored.copied)
     async with open_config_harness(config, registry, tmp_path / "second", maintenance_s=1e12) as bus:

@@ -7,6 +7,7 @@ import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.sealing import cipher_of as cipher_of_connection
 from esb.engine.store.journeys import read_journey
+from esb.engine.store.old_configs import save_definition
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.store import Store
@@ -69,9 +71,9 @@ async def fill(folder: Path, *keys: str) -> None:
         await store.write(lambda transaction: aggregates.commit(transaction, AggregationCommit(groups=[group])))
         owned = cluster_keys.ClusterKey("once:orders:Jane", "Jane-once", "first", b"p" * 32, 2e9)
         await store.write(lambda transaction: cluster_keys.claim_keys(transaction, [owned]))
-        await store.save_checkpoint("route.orders", b"Jane-checkpoint")
-        await store.set_pause("target", "crm", reason="Jane has called")
-        await store.save_definition("deleted", "table", b"Jane-deleted" * 10_000)
+        await store.sources.save_checkpoint("route.orders", b"Jane-checkpoint")
+        await store.pauses.set_pause("target", "crm", reason="Jane has called")
+        await store.write(partial(save_definition, name="deleted", kind="table", body=b"Jane-deleted" * 10_000))
         await store.write(lambda transaction: transaction.db.execute("DELETE FROM definition"))
 
 

@@ -24,7 +24,7 @@ async def contents(store: Store) -> tuple[object, ...]:
     journeys = [
         await store.query(read_journey, item.uid) for item in await store.query(message_queries.messages, limit=10_000)
     ]
-    return journeys, [await store.read_body(number) for (number,) in numbers]
+    return journeys, [await store.body_rows.read(number) for (number,) in numbers]
 
 
 def files_with_value(folder: Path) -> list[Path]:

@@ -16,6 +16,7 @@ from support.waiting import until
 from esb import Delivery, Rejected
 from esb.admin.request_parsing import BadRequest, UnknownName
 from esb.admin.store import dead_letters, journal_check, message_queries
+from esb.admin.store.backup import back_up_open
 from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import read_journey
@@ -52,15 +53,15 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
     async with open_subject_bus(tmp_path) as bus:
         store = bus.bus.store
         await send_all(bus, (BOB, ANN))
-        await store.set_pause("route", "orders", reason=f"call of customer {ANN}-id")
-        await store.clear_pause("route", "orders")
+        await store.pauses.set_pause("route", "orders", reason=f"call of customer {ANN}-id")
+        await store.pauses.clear_pause("route", "orders")
         others = await export(bus, BOB)
         assert {"esb.db-wal", "bodies"} <= {name.partition("/")[0] for name in files_with(tmp_path / "var", ANN)}
 
         found = await call(bus, "find", subject=SUBJECT)
         receipt = await call(bus, "erase", subject=SUBJECT, reason=f"{ANN}-id has asked")
         await bus.settled()
-        await store.backup(tmp_path / "backup")
+        await back_up_open(store, tmp_path / "backup")
 
         assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
         assert ANN not in json.dumps([found, receipt])
@@ -256,7 +257,7 @@ async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: P
     text = small(f'about = "also for {ANN}-id"').replace("[defaults]", f"{encrypt}[defaults]")
     async with open_subject_bus(tmp_path, text, {"key": "k" * 40}) as bus:
         bus.bus.parts[CallerCounts].count("orders", f"{ANN}-id", "", True)
-        await bus.bus.store.set_pause("route", "other", reason=f"call of {ANN}-id")
+        await bus.bus.store.pauses.set_pause("route", "other", reason=f"call of {ANN}-id")
         await bus.bus.store.write(lambda it: log_action(it, OperatorAction(what="note"), f"{ANN}-id"))
         bus.targets["erp"].answer(Rejected(f"{ANN}-id has this address"))
         await send(bus, "Qzcat7")

@@ -108,7 +108,7 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         assert ("drift.orders", "body.colour is new: esb quality") in [
             (item["component"], item["reason"]) for item in problems
         ]
-        kept = await bus.bus.store.checkpoint("drift.orders")
+        kept = await bus.bus.store.sources.checkpoint("drift.orders")
         assert kept is not None
         assert not any(word in kept for word in (b"paid", b"red", b"order 1"))
         assert (await accept_drift(control, {"route": "orders", "actor": "ann"}))["agreed"] == 1

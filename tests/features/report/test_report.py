@@ -110,7 +110,7 @@ async def test_deleted_messages_stay_in_the_counts_and_the_report_says_what_it_c
         await fill(bus)
         await bus.advance(3 * 3600)
         for _ in ("bodies", "journeys"):
-            await bus.bus.store.run_maintenance({"orders": bus.bus.config.defaults.retain})
+            await bus.bus.store.maintenance.run({"orders": bus.bus.config.defaults.retain})
         lines = printed(await report(bus))
     assert "orders 4 0 0 0 1 0 1 0 0 50 %" in lines
     assert lines[2].startswith("! 2 messages of this period, deleted by retain")

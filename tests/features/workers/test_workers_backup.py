@@ -12,6 +12,7 @@ import pytest
 from support.store_builders import NOW, accept, check_books, opened, rows_of
 
 from esb.clock import VirtualClock
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.sqlite.locations import read_worker_count, save_worker_count, worker_folder
 from esb.engine.store.store import Store
 from esb.errors import StoreError
@@ -69,8 +70,8 @@ async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_g
     assert (tmp_path / "new" / "leases" / "a.checkpoint").read_bytes() == b"7"
     for number, waiting in ((1, 1), (2, 2)):
         async with opened(worker_folder(tmp_path / "new", number), VirtualClock(LATER)) as store:
-            assert store.generation == int(LATER)
-            (pause,) = await store.pauses()
+            assert store.start.generation == int(LATER)
+            (pause,) = await store.read(read_pauses)
             assert f"{waiting} deliveries wait and may be repeated" in pause.reason
             await check_books(store)
     with pytest.raises(StoreError, match="move .* aside") as refused:
@@ -103,8 +104,8 @@ async def test_a_folder_that_was_copied_while_a_bus_ran_on_it_is_held_as_a_resto
         await asyncio.to_thread(shutil.copytree, tmp_path / "var", tmp_path / "elsewhere")
     for _ in range(2):
         async with opened(tmp_path / "elsewhere", VirtualClock(LATER)) as store:
-            assert store.generation == int(LATER)
-            (pause,) = await store.pauses()
+            assert store.start.generation == int(LATER)
+            (pause,) = await store.read(read_pauses)
             assert "1 deliveries wait and may be repeated" in pause.reason
 
 
@@ -115,11 +116,11 @@ async def test_a_store_that_has_moved_goes_on_wherever_it_is_now(
 
     async def goes_on(folder: Path) -> None:
         async with opened(folder) as store:
-            assert (store.generation, await store.pauses()) == (generation, [])
+            assert (store.start.generation, await store.read(read_pauses)) == (generation, [])
 
     async with opened(tmp_path / "var") as store:
         await accept(store, "erp")
-        generation = store.generation
+        generation = store.start.generation
         await asyncio.to_thread(shutil.copytree, tmp_path / "var", tmp_path / "mounted")
     (tmp_path / "var").rename(tmp_path / "moved")
     await goes_on(tmp_path / "moved")

@@ -98,7 +98,7 @@ async def test_an_expired_body_is_reported_as_gone_r10() -> None:
         assert len(bus.targets["archive"].taken) == 2
         bus.clock.advance(7200)
         await bus.advance(7200)
-        await bus.bus.store.run_maintenance(retention_by_name(bus.bus.config))
+        await bus.bus.store.maintenance.run(retention_by_name(bus.bus.config))
         asked = await bus.send("back", json.dumps({"document": reference}))
         await bus.settled()
         assert (await fate(bus, asked.id))[1].endswith("is not kept here, or no longer")
@@ -123,7 +123,7 @@ async def test_a_stored_body_stays_while_its_message_is_under_way_r10() -> None:
         await bus.send("r", LARGE)
         await bus.settled()
         bus.clock.advance(30 * 86400)
-        await bus.bus.store.run_maintenance({})
+        await bus.bus.store.maintenance.run({})
         await bus.bus.pauses.resume("target", "index")
         await bus.settled()
         reference = json.loads(bus.targets["index"].bodies[0])["stored_body"]

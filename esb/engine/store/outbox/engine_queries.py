@@ -19,7 +19,7 @@ from esb.engine.store.outbox.rows import (
     unpack_values,
 )
 from esb.engine.store.outbox.transaction import iter_deliveries
-from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery, StoredPause
+from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.bulk_select import select_rows
@@ -226,35 +226,6 @@ def definition(db: sqlite3.Connection, name: str) -> bytes | None:
     return None if found is None else bytes(found[0])
 
 
-def pauses(db: sqlite3.Connection) -> list[StoredPause]:
-    """The pauses that are in force, with their reasons."""
-    query = "SELECT scope, name, reason, until, by, f.cause FROM pause JOIN pause_facts f USING (scope, name)"
-    return [StoredPause(*row) for row in db.execute(f"{query} ORDER BY 1, 2")]
-
-
 def waiting_by_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
     """Rows and bytes that wait, by target."""
     return {name: (rows, size) for name, rows, size in db.execute("SELECT target, rows, bytes FROM waiting")}
-
-
-def crash_counts(db: sqlite3.Connection, since: float) -> dict[tuple[str, str], int]:
-    """How often the process died with a source message id or body in progress."""
-    rows = db.execute("SELECT kind, key, n FROM crash WHERE at >= ?", (since,))
-    return {(kind, key): n for kind, key, n in rows}
-
-
-def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tuple[float, float]]]:
-    """The past pauses of each target, in order: from when until when. A pause that is still in force is left out."""
-    rows = db.execute(
-        "SELECT at, what, substr(object, 8) FROM action WHERE what IN ('pause', 'resume') AND object LIKE 'target %'"
-        " ORDER BY rowid DESC LIMIT ?",
-        (limit,),
-    ).fetchall()
-    begun: dict[str, float] = {}
-    found: dict[str, list[tuple[float, float]]] = {}
-    for at, what, name in reversed(rows):
-        if what == "pause":
-            begun.setdefault(name, at)
-        elif name in begun:
-            found.setdefault(name, []).append((begun.pop(name), at))
-    return found

@@ -309,7 +309,7 @@ class DeliveryConsumer:
         # again.
         if row.maybe_received or (entry is not None and not row.since):
             # Only crashes of this node are known.
-            row.crashes = self._store.count_crashes("claim", row.id)
+            row.crashes = self._store.crashes.count("claim", row.id)
         if row.crashes >= MAX_CRASHES:
             reason = f"poison: the process died {MAX_CRASHES} times during the delivery"
             self._settle_until_written(

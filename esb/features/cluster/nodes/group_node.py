@@ -22,6 +22,7 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.slots import Setup
 from esb.engine.staged.store.key_owners import is_owner_target
+from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
 from esb.engine.store.write_retry import write_until_done
 from esb.errors import DecodeError
@@ -265,7 +266,7 @@ class GroupNode:
         waiting."""
         for target, queue in await self._store.query(list_queues):
             if not (target in absent_targets or self.recover_queue(target, queue)):
-                await self._store.reclaim(target, queue)
+                await reclaim_all(self._store, target, queue)
 
     def recover_queue(self, target: str, queue: str) -> bool:
         """Registers, before the start, a queue that has deliveries of this node. They return to the outbox if the

@@ -152,7 +152,7 @@ class KeyOwnerSender:
         )
         if planner is None or sent.step not in stops:
             raise Unavailable(f"the node that has its key runs no route {row.route} with {sent.step}")
-        data = await store.read_body(row.body_id) if row.content is None else row.content
+        data = await store.body_rows.read(row.body_id) if row.content is None else row.content
         body = replace(await store.bodies.write(data), media=row.media)
         new = NewMessage(
             uid=forwarded_id(row.id),

@@ -272,13 +272,13 @@ class Membership:
         """Stores a pause and broadcasts it."""
         if scope in ("target", "route"):
             self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by, cause))
-        return self._store.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
+        return self._store.pauses.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
         """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
         if scope in ("target", "route") and by != BY_TIME:
             self._publish_notice(Notice(scope, name, self._clock.now(), False, by=by))
-        return self._store.clear_pause(scope, name, by=by)
+        return self._store.pauses.clear_pause(scope, name, by=by)
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
         """Broadcasts that an action for all nodes begins (`on`) or ends. Absent nodes receive it when they

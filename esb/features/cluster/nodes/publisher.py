@@ -256,7 +256,7 @@ class Publisher:
         if row.content is not None:
             return row.content if len(row.content) <= self._max_bytes else None
         try:
-            return await self._store.read_body(row.body_id) if row.size <= self._max_bytes else None
+            return await self._store.body_rows.read(row.body_id) if row.size <= self._max_bytes else None
         except (StoreError, OSError):
             return None  # the lane fails with the same error and reports it
 

@@ -12,6 +12,7 @@ from esb.clock import Clock
 from esb.config.model import ReplySpec, TargetSpec
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies, decode_reply
+from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
 from esb.engine.store.outbox.transaction import read_deliveries
@@ -191,7 +192,7 @@ class SentDeliveries:
                 self.unmark_sent(row)
                 if target in self._windows:
                     self._windows[target].release(row)
-            count += await self._store.reclaim(target, agreed=confirmed)
+            count += await reclaim_all(self._store, target, agreed=confirmed)
             if target in self._windows:
                 self._windows[target].refresh()
         if count:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from esb.engine.peers import Notice
+from esb.engine.store.pause_table import read_pauses
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -35,7 +36,7 @@ async def test_a_pause_by_another_node_is_applied_stored_and_ended_here() -> Non
         harness.bus.pauses.apply_notice(notice(harness, True, "ann", "maintenance"))
         assert reason(harness) == "maintenance"
         await harness.bus.store.write(lambda transaction: None)
-        assert [item.reason for item in await harness.bus.store.pauses()] == ["maintenance"]
+        assert [item.reason for item in await harness.bus.store.read(read_pauses)] == ["maintenance"]
         harness.bus.pauses.apply_notice(notice(harness, False, "bus"))
         assert reason(harness) == "maintenance", "a probe elsewhere is no person"
         harness.bus.pauses.apply_notice(notice(harness, False, "bob"))
@@ -51,7 +52,7 @@ async def test_a_configured_pause_is_lifted_only_by_a_resume_since_the_start(aft
 
 async def test_the_pause_of_a_restore_is_lifted_only_by_an_operator_who_knows_of_it_r29() -> None:
     async with open_harness(CONFIG.format(paused="")) as harness:
-        await harness.bus.store.set_pause("target", "erp", reason="restored", by="restore")
+        await harness.bus.store.pauses.set_pause("target", "erp", reason="restored", by="restore")
         await harness.bus.pauses.restore()
         harness.bus.pauses.apply_notice(notice(harness, False, "ann"))
         harness.bus.pauses.apply_notice(notice(harness, True, "ann", "maintenance"))

@@ -13,11 +13,13 @@ import pytest
 from support import held_items
 from support.memory_broker import Cluster
 from support.nodes import PLAIN, Node, node
+from support.store_builders import read_backlog
 from support.waiting import be_slow, delay_fault, pace, until
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.startup import StartReport, count_crashes
+from esb.engine.store.sqlite.inflight_journal import encode_key
+from esb.engine.store.startup import count_crashes
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.cluster.nodes.group_node import GroupNode
 from esb.testing.harness import Double
@@ -89,7 +91,7 @@ async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
         cluster.calm = True
 
         async def over() -> bool:
-            return not await one.bus.store.read_backlog() and not await two.bus.store.read_backlog()
+            return not await read_backlog(one.bus.store) and not await read_backlog(two.bus.store)
 
         await until(over)
         first = list(dict.fromkeys(taken))
@@ -399,7 +401,7 @@ async def test_a_delivery_cut_off_by_a_crash_is_parked_by_policy_and_at_the_thir
     await pair.begin("a")
     uid = (await pair["a"].send("{}")).id
     await begun.wait()
-    died = [("claim", StartReport.crash_key(f"{uid}.erp"))]
+    died = [("claim", encode_key(f"{uid}.erp").hex())]
     for _ in range(deaths):
         await pair["a"].bus.store.write(lambda transaction: count_crashes(transaction, [], died))
     await pair.end("a", killed=True)

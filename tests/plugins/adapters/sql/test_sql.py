@@ -209,7 +209,7 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
     async with reading(db, growing="id", start=2) as bus:
         store = bus.bus.store
         assert taken(bus) == [2, 3, 10]
-        checkpoint = await store.checkpoint("route.rows")
+        checkpoint = await store.sources.checkpoint("route.rows")
         assert SOURCE.position(options, checkpoint, None) == {"id": "10"}
         reset = json.dumps({"id": "r", "at": 1, "values": {"id": "3"}}).encode()
         assert SOURCE.position(options, checkpoint, reset) == {"id": "3"}

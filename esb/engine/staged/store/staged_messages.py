@@ -1,0 +1,81 @@
+"""The part of a store that reads staged messages and commits their progress."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.engine.staged.store import aggregates, step_requests
+from esb.engine.staged.store.aggregates import AggregationCommit
+from esb.engine.staged.store.continuation import commit_progress, draft_ahead
+from esb.engine.store.body_rows import BodyRows, has_large_bodies
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.reader import Readers
+from esb.engine.store.records import (
+    OpenMessage,
+    Progress,
+    StoredDelivery,
+)
+from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
+from esb.engine.store.writer import Writer
+
+
+class StagedMessages:
+    """Each commit first writes the large bodies to files."""
+
+    def __init__(
+        self, writer: Writer, readers: Readers, files: BodyFiles, body_rows: BodyRows, numbers: RowNumbers, clock: Clock
+    ) -> None:
+        self._writer = writer
+        self._readers = readers
+        self._files = files
+        self._body_rows = body_rows
+        self._numbers = numbers
+        self._clock = clock
+
+    async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
+        """Messages whose planning is not finished, in order."""
+        return await self._readers.read(engine_queries.open_messages, limit, after, self._files.file)
+
+    async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
+        """The quarantined parts of a message, in order: line, raw document, reason."""
+        return await self._readers.read(engine_queries.rejected_parts, uid, self._files.read)
+
+    async def save_progress(self, progress: Progress) -> list[StoredDelivery]:
+        """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises
+        StoreError."""
+        ready = await self._prepare_progress(progress)
+        drafted = draft_ahead(ready, self._numbers, self._clock.now())
+        return await self._writer.enqueue_transaction(
+            lambda transaction: commit_progress(transaction, [ready], drafted)
+        )
+
+    async def _prepare_progress(self, progress: Progress) -> Progress:
+        """Returns the progress with its large bodies written to files."""
+        if any(
+            len(item.body.data or b"") > MAX_INLINE_BYTES or item.made == "tap" or has_large_bodies(item)
+            for item in progress.made
+        ):
+            progress = replace(progress, made=[await self._body_rows.write_message(item) for item in progress.made])
+        if any(item.body is not None and len(item.body.data or b"") > MAX_INLINE_BYTES for item in progress.deliveries):
+            deliveries = await self._body_rows.write_deliveries(progress.deliveries)
+            progress = replace(progress, deliveries=deliveries)
+        return progress
+
+    async def save_requests(self, turns: Sequence[step_requests.RequestTurn]) -> list[StoredDelivery]:
+        """Commits the next requests of messages, or how they go on after the answers; returns the deliveries that are
+        due."""
+        ready = [replace(turn, progress=await self._prepare_progress(turn.progress)) for turn in turns]
+        return await self._writer.enqueue_transaction(
+            lambda transaction: step_requests.commit_turns(transaction, ready)
+        )
+
+    async def save_aggregation(self, change: AggregationCommit) -> list[StoredDelivery]:
+        """Commits the results of stateful steps; returns the deliveries that are due."""
+        prepared = [await self._prepare_progress(progress) for progress in change.progress]
+        made = [(parent, await self._body_rows.write_message(new)) for parent, new in change.made]
+        ready = replace(change, progress=prepared, made=made)
+        return await self._writer.enqueue_transaction(lambda transaction: aggregates.commit(transaction, ready))

@@ -1,0 +1,81 @@
+"""The table `pause`, and the pauses in the journal of actions."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import (
+    StoredPause,
+)
+from esb.engine.store.writer import Writer
+from esb.message.causes import Cause
+
+log = logging.getLogger("esb.store")
+
+
+class PauseTable:
+    """Saves the pauses of this store."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+
+    def set_pause(
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
+    ) -> asyncio.Future[None]:
+        """Queues a pause that outlives a restart."""
+
+        def write(transaction: Transaction) -> None:
+            transaction.db.execute(
+                "INSERT OR REPLACE INTO pause (scope, name, reason, until, by, cause) VALUES (?, ?, ?, ?, ?, ?)",
+                (scope, name, reason, until, by, cause),
+            )
+            log_action(transaction, OperatorAction(what="pause", actor=by, why=reason), f"{scope} {name}")
+
+        return _log_failure(self._writer.enqueue_transaction(write))
+
+    def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
+        """Queues the end of a pause."""
+
+        def write(transaction: Transaction) -> None:
+            transaction.db.execute("DELETE FROM pause WHERE scope = ? AND name = ?", (scope, name))
+            log_action(transaction, OperatorAction(what="resume", actor=by), f"{scope} {name}")
+
+        return _log_failure(self._writer.enqueue_transaction(write))
+
+
+def _log_failure(future: asyncio.Future[None]) -> asyncio.Future[None]:
+    """Logs the error of a write that no caller has to wait for."""
+
+    def on_done(done: asyncio.Future[None]) -> None:
+        if not done.cancelled() and done.exception() is not None:
+            log.error("a pause could not be saved: %s", done.exception())
+
+    future.add_done_callback(on_done)
+    return future
+
+
+def read_pauses(db: sqlite3.Connection) -> list[StoredPause]:
+    """The pauses that are in force, with their reasons."""
+    query = "SELECT scope, name, reason, until, by, f.cause FROM pause JOIN pause_facts f USING (scope, name)"
+    return [StoredPause(*row) for row in db.execute(f"{query} ORDER BY 1, 2")]
+
+
+def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tuple[float, float]]]:
+    """The past pauses of each target, in order: from when until when. A pause that is still in force is left out."""
+    rows = db.execute(
+        "SELECT at, what, substr(object, 8) FROM action WHERE what IN ('pause', 'resume') AND object LIKE 'target %'"
+        " ORDER BY rowid DESC LIMIT ?",
+        (limit,),
+    ).fetchall()
+    begun: dict[str, float] = {}
+    found: dict[str, list[tuple[float, float]]] = {}
+    for at, what, name in reversed(rows):
+        if what == "pause":
+            begun.setdefault(name, at)
+        elif name in begun:
+            found.setdefault(name, []).append((begun.pop(name), at))
+    return found
