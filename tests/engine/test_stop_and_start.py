@@ -237,7 +237,7 @@ async def test_nothing_goes_out_after_a_pause_whatever_waits_for_the_rate_limit(
 
             def is_idle_a_minute_later() -> bool:
                 bus.clock.advance(60)
-                return bus.is_idle
+                return bus.bus.outbound.lanes["erp"].is_idle
 
             await until(is_idle_a_minute_later)
             await bus.advance(300)

@@ -1,8 +1,9 @@
-"""A test waits for a condition, never for a number of seconds."""
+"""A test waits for a condition, never for a number of seconds or of turns of the event loop."""
 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,9 @@ EXEMPT = {"support/waiting.py", "support/faulty_plugin.py", "support/store_on_a_
 
 
 def is_fixed_wait(node: ast.AST) -> bool:
-    """`sleep(0)` is none: it gives the event loop one turn."""
+    """`sleep(0)` is none: it gives the event loop one turn. A fixed number of turns is one."""
+    if isinstance(node, ast.For):
+        return bool(re.fullmatch(r"for \w+ in range\(\d+\):\s+await asyncio.sleep\(0\)", ast.unparse(node)))
     if not isinstance(node, ast.Call):
         return False
     name = ast.unparse(node.func)
@@ -59,6 +62,7 @@ def test_no_test_sleeps_for_a_fixed_time() -> None:
         ("await asyncio.sleep(delay)", True),
         ("await page.wait_for_timeout(100)", True),
         ("for _ in range(50):\n    await asyncio.sleep(0.002)", True),
+        ("for _ in range(20):\n    await asyncio.sleep(0)", True),
         ("await asyncio.sleep(0)", False),
         ("await clock.sleep(60)", False),
         ("while not is_ready():\n    time.sleep(0.1)", False),

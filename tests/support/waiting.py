@@ -103,6 +103,13 @@ async def until_called(owner: object, name: str, times: int = 1) -> None:
         await until(lambda: len(calls.ended) >= times, f"{times} calls of {name}")
 
 
+async def until_tasks_wait() -> None:
+    """Waits until no other task can go on. For parts without threads and sockets; a bus has `Harness.settled`."""
+    await asyncio.sleep(0)
+    while asyncio.get_running_loop()._ready:
+        await asyncio.sleep(0)
+
+
 async def connect_when_open(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connects to a local port as soon as it is open."""
 

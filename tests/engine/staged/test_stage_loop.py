@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import pytest
+from support.waiting import until_tasks_wait
 
 from esb.clock import VirtualClock
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop, process_isolated
@@ -41,8 +42,7 @@ class Runs:
 
     async def settle(self, seconds: float = 0.0) -> None:
         self.clock.advance(seconds)
-        for _ in range(10):
-            await asyncio.sleep(0)
+        await until_tasks_wait()
 
 
 async def test_the_loop_runs_again_when_it_is_woken_or_a_time_has_come():

@@ -23,7 +23,7 @@ from support.store_builders import (
     settle_all,
     state_of,
 )
-from support.waiting import until
+from support.waiting import until, until_tasks_wait
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
@@ -151,8 +151,7 @@ async def test_a_row_that_is_committed_late_does_not_stand_before_an_earlier_one
         (staged,) = await store.staged.open_messages(10)
         part = message(delivery("a", order_key="K"), made="part", parent=parent.uid, part=1)
         other = asyncio.ensure_future(accept(store, "z"))
-        for _ in range(3):
-            await asyncio.sleep(0)
+        await until_tasks_wait()
         job = asyncio.ensure_future(
             store.staged.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
         )
@@ -253,17 +252,13 @@ async def test_a_retry_has_its_turn_in_a_lane_that_is_never_idle() -> None:
     window = PrefetchWindow("t", store, clock)  # type: ignore[arg-type]
     running = asyncio.ensure_future(window.run())
 
-    async def turn() -> None:
-        for _ in range(20):
-            await asyncio.sleep(0)
-
-    await turn()
+    await until_tasks_wait()
     window.enqueue([row_of(number, 1000.0) for number in range(1, 901)])
     failed = await window.next()
     store.rows.append(row_of(failed.row, 1002.0))
     window.release(failed)
     window.reschedule()
-    await turn()
+    await until_tasks_wait()
     taken: list[int] = []
     for number in range(300):
         clock.advance(1.0)
@@ -275,7 +270,7 @@ async def test_a_retry_has_its_turn_in_a_lane_that_is_never_idle() -> None:
         fresh = row_of(10_000 + number, clock.now())
         store.rows.append(fresh)
         window.enqueue([fresh])
-        await turn()
+        await until_tasks_wait()
     running.cancel()
     assert failed.row in taken
 

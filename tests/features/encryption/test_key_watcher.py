@@ -23,6 +23,7 @@ THIRD_KEY = "the-third-key-of-the-tests-000000"
 
 async def keys_after(bus: Harness, seconds: float) -> list[str]:
     """The keys of the store after its next check, which comes this much later."""
+    await bus.settled()
     with record_calls(KeyWatcher, "_check") as checks:
         bus.clock.advance(seconds)
         await until(lambda: checks.ended)

@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 from support.small_configs import HEAD, loaded
+from support.waiting import until_tasks_wait
 
 from esb.clock import SystemClock, VirtualClock
 from esb.config.model import TargetSpec
@@ -93,8 +94,7 @@ async def test_a_limit_counts_for_all_workers_together_r27(tmp_path: Path) -> No
 
     async with asyncio.TaskGroup() as tasks:
         takers = [tasks.create_task(take(number)) for number in (0, 1)]
-        for _ in range(20):
-            await asyncio.sleep(0)
+        await until_tasks_wait()
         for taker in takers:
             taker.cancel()
     assert len(gone) == 3

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from cronsim import CronSim
 from esb_plugins.adapters.timer import Timer, TimerOptions
+from support.waiting import until_tasks_wait
 
 from esb.clock import VirtualClock
 from esb.errors import Invalid
@@ -42,11 +43,9 @@ async def ticks(options: TimerOptions, seconds: float, *, start: float, kept: Ke
     await asyncio.sleep(0)
     ends = start + seconds
     while clock.now() < ends:
-        for _ in range(5):
-            await asyncio.sleep(0)
+        await until_tasks_wait()
         clock.advance(min(max((clock.next_due() or ends) - clock.now(), 0.001), ends - clock.now()))
-    for _ in range(5):
-        await asyncio.sleep(0)
+    await until_tasks_wait()
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
     return kept

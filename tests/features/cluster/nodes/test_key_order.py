@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 from msgspec.structs import replace
+from support.waiting import until_tasks_wait
 
 from esb.engine.store.records import StoredDelivery
 from esb.features.cluster.nodes.consumer import split_blocked
@@ -87,18 +88,17 @@ async def test_a_frame_is_acknowledged_when_its_last_outcome_has_reached_the_ori
     first = [number for number, _ in unpacked.add(ReceivedFrame("q", b"", 1, 1, False), "n", [parcel(1), parcel(2)])]
     assert unpacked.mark_settled(first[0])
     unpacked.mark_reported(first[0])
-    await asyncio.sleep(0)
+    await until_tasks_wait()
     assert acknowledged == []
     again = list(unpacked.add(ReceivedFrame("q", b"", 2, 2, True), "n", [parcel(2), parcel(3)]))
     assert numbers(item for _, item in again) == [3], "2 is in hand already: it is not delivered twice at once"
-    await asyncio.sleep(0)
+    await until_tasks_wait()
     assert acknowledged == [1]
     for number in (first[1], again[0][0]):
         assert not unpacked.idle
         unpacked.mark_settled(number)
         unpacked.mark_reported(number)
-    await asyncio.sleep(0)
-    await asyncio.sleep(0)
+    await until_tasks_wait()
     assert acknowledged == [1, 2]
     assert unpacked.idle
 
