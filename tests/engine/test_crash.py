@@ -46,7 +46,8 @@ def judge(verdict: Verdict) -> None:
 
 async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_path: Path) -> None:
     """Each start is a new Python, with another hash seed and its own imports."""
-    verdict = await CrashRun(tmp_path, kills=3, seed=3, fork=False).run()
+    run = CrashRun(tmp_path, kills=3, seed=3, fork=False)
+    verdict = await run.run(lambda: run.tally.acknowledged)
     judge(verdict)
     assert verdict.tally.kills == 3
     assert verdict.tally.acknowledged and verdict.tally.rows
@@ -54,14 +55,17 @@ async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-async def test_acknowledged_messages_reach_every_target_through_thirty_kills(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kills", [8, pytest.param(30, marks=pytest.mark.soak)])
+async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_path: Path, kills: int) -> None:
     """The store is plain at first. Kills then hit its conversion, the encrypted store, and a rotation."""
-    run = CrashRun(tmp_path, kills=30, keys={8: [OLD_KEY], 20: [NEW_KEY, OLD_KEY]})
-    verdict = await run.run()
+    run = CrashRun(tmp_path, kills=kills, keys={kills * 4 // 15: [OLD_KEY], kills * 2 // 3: [NEW_KEY, OLD_KEY]})
+    verdict = await run.run(
+        lambda: len(run.tally.acknowledged) > 100 and len(run.tally.refused) > 5 and run.patterns.heard
+    )
     tally = verdict.tally
     print(f"acknowledged {len(tally.acknowledged)}, rows {len(tally.rows)}, kills {tally.kills}")
     judge(verdict)
-    assert verdict.tally.kills == 30
+    assert verdict.tally.kills == kills
     assert len(verdict.tally.acknowledged) > 100
     assert len(verdict.tally.refused) > 5
     assert run.patterns.sent.keys() == FLOWS.keys(), "every flow had its share"

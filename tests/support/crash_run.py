@@ -17,7 +17,7 @@ from support.crash_patterns import Patterns
 from support.encryption import encrypting, is_converted
 from support.marked_bus import marked
 from support.ports import free_port
-from support.waiting import delay_fault, pace, until
+from support.waiting import Condition, delay_fault, pace, until
 
 from esb.engine.store.outbox.rows import HELD_STATES
 
@@ -117,8 +117,8 @@ class CrashRun:
         self.patience = patience
         (folder / "drop").mkdir()
 
-    async def run(self) -> Verdict:
-        """Kills, counts, drains, and checks."""
+    async def run(self, has_enough_load: Condition = lambda: True) -> Verdict:
+        """Kills, counts, drains, and checks. The last kill waits for the condition, however slow the machine is."""
         one, two = self.peers["one"], self.peers["two"]
         config = CONFIG.format(http=self.port, one=one.address, two=two.address)
         self._config = config + self.patterns.table(self.folder)
@@ -128,7 +128,7 @@ class CrashRun:
             senders = [asyncio.ensure_future(self._send(number)) for number in range(8)]
             senders.append(asyncio.ensure_future(self._drop()))
             try:
-                await self._kill_again_and_again()
+                await self._kill_again_and_again(has_enough_load)
             finally:
                 self._stop = True
                 await asyncio.gather(*senders)
@@ -142,7 +142,7 @@ class CrashRun:
                     await until(lambda: is_converted(self.folder / "var"), seconds=self.patience)
         return self._verdict()
 
-    async def _kill_again_and_again(self) -> None:
+    async def _kill_again_and_again(self, has_enough_load: Condition) -> None:
         """A slow machine has more time a life: else what came first is under way at each death, and set aside (R15)."""
         for number in range(self.kills):
             if number in self.keys:
@@ -153,6 +153,8 @@ class CrashRun:
             slow = max(1.0, (time.monotonic() - begun) / 2)
             if not await self.running_bus.balanced():
                 self.tally.unbalanced.append(number)
+            if number == self.kills - 1:
+                await until(has_enough_load)
             await delay_fault(slow * self.random.uniform(0.05, 0.5))
             self.running_bus.kill()
             self.tally.kills += 1

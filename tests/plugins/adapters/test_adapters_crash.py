@@ -1,4 +1,4 @@
-"""A bus between MLLP, SFTP, SMB, SQL and mail is killed twenty times: every acknowledged message arrives, and one that
+"""A bus between MLLP, SFTP, SMB, SQL and mail is killed many times: every acknowledged message arrives, and one that
 comes twice has the same id. The files on the share are workbooks, encrypted and signed with OpenPGP."""
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from support.workbooks import read_rows, workbook
 
 pytestmark = [pytest.mark.dovecot, pytest.mark.gnupg, pytest.mark.postgres, pytest.mark.samba, pytest.mark.sshd]
 
-KILLS = 20
 SOURCES = ("mllp", "sftp", "smb", "sql", "imap", "smtp")
 PAUSES_S = {"mllp": 0.1, "smtp": 0.1, "smb": 2.0}
 MARK = re.compile(rb"mark-[a-z]+-\d+")
@@ -216,10 +215,10 @@ def ids_by_mark(arrived):
     return found
 
 
-async def kill_at_random(running_bus, systems):
+async def kill_at_random(running_bus, systems, kills):
     """Each kill comes shortly after a message of one source, so that it meets that source at work."""
     chance = random.Random(17)
-    for source in itertools.islice(itertools.cycle(SOURCES), KILLS):
+    for source in itertools.islice(itertools.cycle(SOURCES), kills):
         await running_bus.ready()
         known = len(systems.witness.bodies)
 
@@ -236,7 +235,8 @@ async def kill_at_random(running_bus, systems):
 
 
 @pytest.mark.timeout(1200)
-async def test_twenty_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_keep_the_ids(tmp_path):
+@pytest.mark.parametrize("kills", [6, pytest.param(20, marks=pytest.mark.soak)])
+async def test_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_keep_the_ids(tmp_path, kills):
     with ExitStack() as stack:
         systems = Systems(stack)
         running_bus = BusProcess(tmp_path, env=systems.secrets())
@@ -245,7 +245,7 @@ async def test_twenty_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_
             running_bus.table.write_text(encrypting(systems.config(postbox), tmp_path))
             async with running_bus.running(), asyncio.TaskGroup() as tasks:
                 senders = [tasks.create_task(systems.keep_sending(source)) for source in SOURCES]
-                await kill_at_random(running_bus, systems)
+                await kill_at_random(running_bus, systems, kills)
                 systems.is_over = True
                 await asyncio.gather(*senders)
 

@@ -1,4 +1,4 @@
-"""A bus between Kafka, MQTT, STOMP and SQS is killed twenty times, and each broker goes away once while it works: every
+"""A bus between Kafka, MQTT, STOMP and SQS is killed many times, and each broker goes away once while it works: every
 message that a broker has acknowledged arrives, and one that comes twice has the same id.
 
 Kafka and Artemis are killed. mosquitto is stopped, because it saves its messages only then. moto keeps nothing over a
@@ -21,12 +21,10 @@ from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import TIMEOUT_S, delay_fault, until
 
-KILLS, BURSTS, BURST = 20, 2, 5
+BURSTS, BURST = 2, 5
 BROKERS = ("kafka", "mqtt", "stomp", "sqs")
 NEXT = dict(zip(BROKERS, (*BROKERS[1:], BROKERS[0]), strict=True))
 """A message goes to its own broker, to this one, and to a witness over HTTP."""
-OUTAGES = {4: "kafka", 9: "mqtt", 14: "stomp", 19: "sqs"}
-"""The broker that goes away before each of these kills."""
 CONFIG = """esb = 1
 {secrets}mq = "env:MQ_PASSWORD"
 [bus]
@@ -207,18 +205,20 @@ def check_arrivals(place, arrived, expected):
 
 
 @pytest.mark.timeout(1500)
-async def test_twenty_kills_and_an_outage_of_each_broker_lose_nothing_and_keep_the_ids(
-    kafka, mosquitto, artemis, moto, tmp_path
+@pytest.mark.parametrize("kills", [8, pytest.param(20, marks=pytest.mark.soak)])
+async def test_kills_and_an_outage_of_each_broker_lose_nothing_and_keep_the_ids(
+    kafka, mosquitto, artemis, moto, tmp_path, kills
 ):
+    outages = {kills * turn // len(BROKERS) - 1: broker for turn, broker in enumerate(BROKERS, 1)}
     brokers, chance = Brokers(kafka, mosquitto, artemis, moto), random.Random(29)
     running_bus = BusProcess(tmp_path, env={"MQ_PASSWORD": PASSWORD})
     with mosquitto.subscribed("out") as published:
         async with brokers.proxy.serving(), brokers.witness.serving():
             running_bus.table.write_text(await brokers.set_up(tmp_path))
             async with running_bus.running():
-                for number, source in zip(range(KILLS), itertools.cycle(BROKERS)):
-                    if number in OUTAGES:
-                        await survive_outage(running_bus, brokers, OUTAGES[number])
+                for number, source in zip(range(kills), itertools.cycle(BROKERS)):
+                    if number in outages:
+                        await survive_outage(running_bus, brokers, outages[number])
                     await kill_at_work(running_bus, brokers, source, chance.choice([0, chance.uniform(0, 0.05)]))
                 await wait_for_all(running_bus, brokers)
 
