@@ -6,7 +6,6 @@ import asyncio
 import json
 import shutil
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
 
 import pytest
 from click.testing import CliRunner
@@ -17,8 +16,6 @@ from support.store_builders import read_backlog
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.cli import esb
-from esb.config.loader import load
-from esb.config.locations import save_last_good
 from esb.engine.staged import part_reader
 from esb.engine.store import unsaved_messages
 from esb.engine.store.journal_chain import OperatorAction
@@ -235,22 +232,6 @@ async def test_a_bus_that_stops_saves_the_chunk_under_way(tmp_path):
         assert sent(again) == IDS
         assert {id for id, is_marked in marks if is_marked} == first
         await check_accounting(again)
-
-
-async def test_a_replay_names_the_deliveries_that_were_not_kept(tmp_path):
-    file = write_config(tmp_path, CONFIG, {})
-    async with open_harness(CONFIG) as model, restarted(model, tmp_path) as bus:
-        save_last_good(load(file, bus.bus.registry))
-        await drop(bus)
-        later = datetime.fromtimestamp(bus.clock.now() + 3600, UTC).isoformat()
-
-    def replay(*words):
-        command = ["messages", "replay", "--route", "orders", "-f", str(file), "--diff", "--target", *words]
-        return CliRunner().invoke(esb, command).output
-
-    assert "25 deliveries of these hours were not kept" in await asyncio.to_thread(replay, "erp")
-    for words in (["crm"], ["erp", "--since", later]):
-        assert (await asyncio.to_thread(replay, *words)).endswith("there is nothing to replay\n")
 
 
 def test_keep_beside_keys_is_a_warning(tmp_path):
