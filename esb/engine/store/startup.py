@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from esb.clock import Clock, SystemClock
 from esb.engine.store import restored_copy
+from esb.engine.store.encryption import resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.rows import (
@@ -23,7 +24,6 @@ from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightJournal, decode_row, encode_key
 from esb.errors import StoreCorrupt
-from esb.features.encryption import row_conversion
 
 log = logging.getLogger("esb.store")
 
@@ -87,7 +87,7 @@ def begin_run(
         )
     jump = _clock_jump(db, clock)
     db.execute("BEGIN IMMEDIATE")
-    row_conversion.begin(db)
+    resealing.begin(db)
     transaction = Transaction(db, numbers, clock.now())
     poisoned = _count_crashes(transaction, journal)
     _shift_due_times(transaction)

@@ -7,11 +7,10 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from esb.engine.store.encryption import key_records
+from esb.engine.store.encryption import key_records, resealing
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.reader import Readers
 from esb.engine.store.writer import CommitUnknown, Writer
-from esb.features.encryption import row_conversion
 from esb.features.encryption.conversion import Conversion
 from esb.keys import Keys
 from esb.message.cipher import KeyedCipher
@@ -54,7 +53,7 @@ def _use_keys(db: sqlite3.Connection, keys: Keys, file: Path) -> None:
     db.execute("BEGIN IMMEDIATE")
     try:
         db.cipher = new
-        row_conversion.begin(db)
+        resealing.begin(db)
         _commit(db)
         shared.use(keys)
     finally:

@@ -21,7 +21,7 @@ from esb.admin.store import dead_letter_queries, message_keys, message_queries, 
 from esb.admin.store.message_search import KeyMatch, KeyStart, Search
 from esb.engine.staged.store import aggregates
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
-from esb.engine.store.encryption import key_names
+from esb.engine.store.encryption import key_names, resealing
 from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.sealing import cipher_of as cipher_of_connection
 from esb.engine.store.journeys import read_journey
@@ -45,7 +45,7 @@ def cipher(*keys: str) -> Cipher:
 
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(row_conversion, "CHUNK_ROWS", 4)
+    monkeypatch.setattr(resealing, "CHUNK_ROWS", 4)
 
 
 async def order(store: Store, n: int, payload: bytes = b"p" * 32) -> Any:

@@ -16,12 +16,13 @@ from support.waiting import until
 from esb.config.loader import load
 from esb.engine.staged.store import aggregates
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
+from esb.engine.store.encryption import resealing
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
 from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing
-from esb.features.encryption import rotation, row_conversion
+from esb.features.encryption import rotation
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.registry import load_plugins
 
@@ -135,7 +136,7 @@ async def test_a_key_that_the_store_needs_is_not_given_up(tmp_path: Path) -> Non
 
 
 async def test_a_change_that_fails_leaves_the_old_key_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    begin = row_conversion.begin
+    begin = resealing.begin
 
     def failing(db: sqlite3.Connection) -> None:
         begin(db)
@@ -143,7 +144,7 @@ async def test_a_change_that_fails_leaves_the_old_key_in_use(tmp_path: Path, mon
 
     async with opened(tmp_path, cipher=OLD) as store:
         assert not await waits_in_line(store)
-        monkeypatch.setattr(row_conversion, "begin", failing)
+        monkeypatch.setattr(resealing, "begin", failing)
         with pytest.raises(StoreError):
             await store.rotation.use_keys(BOTH.keys)
         assert await waits_in_line(store)
