@@ -50,7 +50,6 @@ from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
-from esb.features.encryption.key_watcher import KeyWatcher
 from esb.hooks import call_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
@@ -258,8 +257,6 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
-        if self.store.cipher.is_on:
-            start(KeyWatcher(self.running, self.store, self.tasks).run(), name="keys of the store")
 
     async def start_features(self) -> None:
         """Runs the steps and starts the tasks that the hook `esb_open` has added."""

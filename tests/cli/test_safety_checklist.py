@@ -14,6 +14,7 @@ from support.store_builders import accept, opened
 from esb.cli import esb
 from esb.cli.config_files import load_config
 from esb.cli.safety_checklist import RULES, find_gaps
+from esb.features.encryption.conversion import Conversion
 
 TLS = 'tls = { cert = "cert.pem", key = "key.pem" }'
 SAFE = f"""
@@ -144,7 +145,7 @@ def test_a_store_that_is_still_readable_is_an_open_item(tmp_path):
     async def start(**options):
         async with opened(tmp_path / "var", **options) as store:
             await accept(store, "erp")
-            await store.conversion.run_once()
+            await Conversion(store).run_once()
 
     asyncio.run(start())
     assert gaps_of(tmp_path) == {"store encryption": [f"{tmp_path / 'var'} is not converted yet"]}

@@ -20,6 +20,7 @@ from support.ports import free_port
 from support.waiting import Condition, delay_fault, pace, until
 
 from esb.engine.store.outbox.rows import HELD_STATES
+from esb.hooks import list_features
 
 CONFIG = """
 esb = 1
@@ -138,7 +139,7 @@ class CrashRun:
                 await through
                 await self._drained()
                 await self._ended()
-                if self.keys:
+                if self.keys and "encryption" in list_features():  # the engine alone keeps the earlier keys
                     await until(lambda: is_converted(self.folder / "var"), seconds=self.patience)
         return self._verdict()
 

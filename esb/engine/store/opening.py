@@ -31,8 +31,6 @@ from esb.engine.store.startup import begin_run, mark_clean_end
 from esb.engine.store.store import Store, StoreParts
 from esb.engine.store.writer import Writer
 from esb.errors import StoreCorrupt, StoreError, StoreFull
-from esb.features.encryption.conversion import Conversion
-from esb.features.encryption.rotation import Rotation
 from esb.message.cipher import Cipher, KeyedCipher
 
 log = logging.getLogger("esb.store")
@@ -91,8 +89,6 @@ async def open_store(
         parts.inflight = journal
         parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
         parts.bodies.delete_unreferenced(files)
-        parts.conversion = Conversion(folder, writer, parts.bodies, cipher, start.keys)
-        parts.rotation = Rotation(folder / DATABASE_NAME, writer, readers, parts.conversion)
         store = Store(parts, start)
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))
         if start.check_later:

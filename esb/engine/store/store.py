@@ -39,8 +39,6 @@ from esb.engine.store.startup import Crashes, StartReport
 from esb.engine.store.unsaved_messages import UnsavedMessages
 from esb.engine.store.writer import Writer, unstorable_error
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
-from esb.features.encryption.conversion import Conversion
-from esb.features.encryption.rotation import Rotation
 from esb.message.cipher import Cipher
 
 T = TypeVar("T")
@@ -62,12 +60,10 @@ class StoreParts:
         "bodies",
         "cipher",
         "clock",
-        "conversion",
         "folder",
         "inflight",
         "numbers",
         "readers",
-        "rotation",
         "space",
         "writer",
     )
@@ -84,8 +80,6 @@ class StoreParts:
         self.numbers: RowNumbers
         self.bodies: BodyFiles
         self.cipher: Cipher
-        self.conversion: Conversion
-        self.rotation: Rotation
         self.inflight: InflightJournal
 
 
@@ -119,7 +113,9 @@ class Store:
         """Records the work in progress, so that the next start can find the cause of a crash."""
         self.bodies = parts.bodies
         """The files of large bodies."""
-        self.cipher, self.conversion, self.rotation = parts.cipher, parts.conversion, parts.rotation
+        self.cipher = parts.cipher
+        self.keys = start.keys
+        """The ids of the keys that its values may have."""
         self.start = start
         """The findings of the start."""
         self.node = start.node
@@ -129,8 +125,8 @@ class Store:
         self.erased_deliveries: set[int] = set()
         """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._parts = parts
-        self._writer = parts.writer
-        self._readers = parts.readers
+        self.writer = parts.writer
+        self.readers = parts.readers
         self._numbers = parts.numbers
         self.unsaved = UnsavedMessages(parts.numbers, parts.writer.enqueue_settlements)
         """Messages that are sent before they are stored."""
@@ -153,9 +149,9 @@ class Store:
         )
         """Pruning, and the size of the files."""
         self.listeners = Listeners()
-        self._writer.on_commit = self._apply_commit
-        self._writer.on_stored = self._notify_stored
-        self._writer.on_reopen = self.backlog.reset
+        self.writer.on_commit = self._apply_commit
+        self.writer.on_stored = self._notify_stored
+        self.writer.on_reopen = self.backlog.reset
 
     def _apply_commit(self, transaction: Transaction) -> None:
         """Updates the counts in memory and calls the listeners after a transaction is on disk."""
@@ -187,30 +183,30 @@ class Store:
 
     def set_slots(self, on_settled: Sequence[OnSettled], prune: Sequence[DeleteExpired]) -> None:
         """Takes the functions that features add to the commit of an outcome, and to pruning."""
-        self._writer.on_settled, self.maintenance.deletions = on_settled, prune
+        self.writer.on_settled, self.maintenance.deletions = on_settled, prune
 
     def set_senders(self, senders: Senders) -> None:
         """Sets for which senders replies are stored from now on."""
-        self._writer.senders = senders
+        self.writer.senders = senders
 
     @property
     def refusal(self) -> StoreError | None:
         """The reason why nothing is accepted now (a damaged file, a full disk), for health; None while all is well."""
-        return self._writer.refusal or self._parts.space.admission_error()
+        return self.writer.refusal or self._parts.space.admission_error()
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing is being written and nothing waits to be written."""
-        return self._writer.is_idle
+        return self.writer.is_idle
 
     @property
     def is_reading(self) -> bool:
         """Whether a query runs or waits for its connection."""
-        return self._readers.queries_in_progress > 0
+        return self.readers.queries_in_progress > 0
 
     def write(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
         """Runs a function in a transaction of its own. The future gives its result once that is on disk."""
-        return self._writer.enqueue_transaction(call)
+        return self.writer.enqueue_transaction(call)
 
     async def write_in_chunks(self, call: Callable[[Transaction, int], int]) -> int:
         """Repeats a transaction until it changes fewer rows than the limit that it gets; returns the sum."""
@@ -225,11 +221,11 @@ class Store:
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
         """Runs a query of `outbox/` on the connection reserved for the engine: no admin query delays it."""
-        return await self._readers.read(query, *arguments, **named)
+        return await self.readers.read(query, *arguments, **named)
 
     async def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         """Runs a query on the admin connection, so that no lane waits for it. Raises Busy when it takes too long."""
-        return await self._readers.query(lambda db: call(db, *arguments, **options), seconds=QUERY_TIMEOUT_S)
+        return await self.readers.query(lambda db: call(db, *arguments, **options), seconds=QUERY_TIMEOUT_S)
 
     def admit(self, targets: Collection[str]) -> None:
         """Admits a new message for these targets, before anything is done for it.
@@ -279,14 +275,14 @@ class Store:
         self, acceptance: Acceptance, future: asyncio.Future[Stored], after: asyncio.Future[Stored] | None = None
     ) -> Sequence[str] | None:
         """Queues the rows of an acceptance; returns the body files that they will name."""
-        if self._writer.is_closing:
+        if self.writer.is_closing:
             raise StoreError("the store is closed")
         try:
             rows = draft_acceptance(acceptance, self._numbers, self.clock.now(), future)
         except (ValueError, TypeError, OverflowError) as error:
             raise unstorable_error(error) from error
         rows.after = after
-        self._writer.enqueue_draft(rows)
+        self.writer.enqueue_draft(rows)
         return rows.body_files
 
     async def _await_with_files(self, files: Sequence[str], future: asyncio.Future[Stored]) -> Stored:
@@ -306,14 +302,14 @@ class Store:
         """Queues the outcome of a delivery; the future is resolved when it is on disk."""
         if settlement.delivery.is_unsaved:
             return asyncio.ensure_future(self.unsaved.settle(settlement))
-        return self._writer.enqueue_settlement(settlement)
+        return self.writer.enqueue_settlement(settlement)
 
     def settle_all(self, settlements: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
         """Queues outcomes for one commit. When the future raises, each has to be settled again by itself: one of them
         may be the cause."""
         if any(map(_is_unsaved, settlements)):
             return self.unsaved.settle_all(settlements)
-        return self._writer.enqueue_settlements(settlements)
+        return self.writer.enqueue_settlements(settlements)
 
     def admission_error(self, targets: Collection[str]) -> EsbError | None:
         """The reason why a message for these targets cannot be accepted now; None when it can."""

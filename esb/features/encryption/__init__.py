@@ -1,4 +1,7 @@
-"""Brings stored data to the current key of `[bus] encrypt`. The sealing itself is in the engine."""
+"""New keys for `[bus] encrypt`: takes a changed secret while the bus runs, and converts old rows and files to it.
+
+Begin with `key_watcher.py`. The engine itself seals and opens values (`engine/store/encryption/`).
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,17 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.engine.bus import Bus
+
+
+@hook
+def esb_open(bus: Bus) -> None:
+    if bus.store.cipher.is_on:
+        from esb.features.encryption.conversion import Conversion
+        from esb.features.encryption.key_watcher import KeyWatcher
+
+        conversion = bus.parts.add(Conversion(bus.store))
+        bus.background["keys of the store"] = lambda: KeyWatcher(bus.running, bus.store, bus.tasks, conversion).run()
 
 
 @hook

@@ -20,13 +20,11 @@ from esb.engine.store.encryption.key_records import NO_KEY, StoreKeys
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
-from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.purge import empty_wal, purge_database
-from esb.engine.store.writer import Writer
+from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe
 from esb.features.encryption import row_conversion
 from esb.features.encryption.row_conversion import Position
-from esb.message.cipher import Cipher
 
 log = logging.getLogger("esb.store")
 T = TypeVar("T")
@@ -38,18 +36,15 @@ SCAN_TIMEOUT_S: Final = 3600.0
 class Conversion:
     """`activity` says what is done after the rows, and `error` why the last attempt has failed."""
 
-    def __init__(self, folder: Path, writer: Writer, bodies: BodyFiles, cipher: Cipher, keys: StoreKeys) -> None:
+    def __init__(self, store: Store) -> None:
         self.activity = ""
         self.error = ""
-        self.keys = keys
-        self._folder = folder
-        self._writer = writer
-        self._bodies = bodies
-        self._cipher = cipher
+        self._store = store
+        self._writer, self._bodies, self._folder = store.writer, store.bodies, store.folder
 
     @property
     def is_pending(self) -> bool:
-        return bool(self.keys.earlier)
+        return bool(self._store.keys.earlier)
 
     async def run(self) -> None:
         """Converts, and after an error tries again. Returns when all has the current key."""
@@ -67,16 +62,18 @@ class Conversion:
         if not self.is_pending:
             return
         self.activity = ""
-        log.info("converting the store to the key %s while the bus runs", self.keys.current)
+        log.info("converting the store to the key %s while the bus runs", self._store.keys.current)
         await self._convert_rows()
         await self._convert_files()
         await self._check_rows()
         self.activity = "removing the old bytes"
-        await self._writer.run_outside_transaction(partial(_remove_old_bytes, folder=self._folder, keys=self.keys))
+        await self._writer.run_outside_transaction(
+            partial(_remove_old_bytes, folder=self._folder, keys=self._store.keys)
+        )
         await self._writer.enqueue_transaction(lambda transaction: key_records.forget_earlier(transaction.db))
         await self._writer.run_outside_transaction(_end_conversion)
-        self.keys, self.activity, self.error = StoreKeys(self.keys.current), "", ""
-        log.info("the store is encrypted with the key %s, and needs no other", self.keys.current)
+        self._store.keys, self.activity, self.error = StoreKeys(self._store.keys.current), "", ""
+        log.info("the store is encrypted with the key %s, and needs no other", self._store.keys.current)
 
     async def _convert_rows(self) -> None:
         await self._writer.run_outside_transaction(lambda db: db.execute("PRAGMA secure_delete = ON").fetchall())
@@ -90,7 +87,7 @@ class Conversion:
         await self._bodies.wait_for_writes()  # they may have begun with the earlier key
         self.activity = "looking for files"
         jobs = [partial(self._bodies.convert, name) for name in await asyncio.to_thread(self._bodies.unconverted)]
-        jobs.append(partial(convert_sealed_files, self._folder, self._cipher))
+        jobs.append(partial(convert_sealed_files, self._folder, self._store.cipher))
         for done, job in enumerate(jobs):
             self.activity = f"{done} of {len(jobs)} files"
             await _run_to_its_end(job)
@@ -98,7 +95,7 @@ class Conversion:
     async def _check_rows(self) -> None:
         """A value with a key that is then forgotten would be lost."""
         self.activity = "checking the rows"
-        earlier = [name for name in self.keys.earlier if name != NO_KEY]
+        earlier = [name for name in self._store.keys.earlier if name != NO_KEY]
         if tables := await self._scan(partial(row_conversion.find_unconverted, key_ids=earlier)):
             await self._writer.enqueue_transaction(partial(_restart, total=0))
             raise StoreError(f"values in {', '.join(tables)} still have an earlier key")

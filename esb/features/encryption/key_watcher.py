@@ -24,6 +24,8 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, SecretMissing, StoreError, StoreLocked, describe
+from esb.features.encryption import rotation
+from esb.features.encryption.conversion import Conversion
 from esb.keys import Keys
 from esb.plugin.secret_readers import RENEW_AFTER_S
 from esb.redaction import PluginReference
@@ -37,8 +39,9 @@ SETTLE_S: Final = 10.0
 HEALTH_COMPONENT: Final = "encryption.key"
 
 
-async def encrypt_data_folder(store: Store, health: Callable[[str, str, str], None]) -> None:
-    """The store comes last, because its end tells the operator that earlier keys are no longer needed."""
+async def encrypt_data_folder(store: Store, conversion: Conversion, health: Callable[[str, str, str], None]) -> None:
+    """Brings the whole data folder to the current key. The store comes last, because its end tells the operator that
+    earlier keys are no longer needed."""
     for file in sorted((bus_data_folder(store.folder) / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")):
         try:
             await _convert_retired(file.parent, store)
@@ -47,13 +50,13 @@ async def encrypt_data_folder(store: Store, health: Callable[[str, str, str], No
             health(f"encryption.retired.{file.parent.name}", "degraded", reason)
         else:
             health(f"encryption.retired.{file.parent.name}", "up", "")
-    if not store.conversion.is_pending:
+    if not conversion.is_pending:
         try:  # the new store of a worker has no conversion of its own, but shares older files
             await asyncio.to_thread(convert_sealed_files, store.folder, store.cipher)
         except StoreError as error:
             health("encryption.files", "degraded", describe(error))
             return
-    await store.conversion.run()
+    await conversion.run()
     health("encryption.files", "up", "")
 
 
@@ -63,7 +66,7 @@ async def _convert_retired(folder: Path, store: Store) -> None:
         try:
             async with open_store(folder, clock=store.clock, reserve=0, cipher=store.cipher) as retired:
                 log.info("the store of a removed worker, %s, is converted first", folder)
-                await retired.conversion.run_once()
+                await Conversion(retired).run_once()
         except StoreLocked:
             await asyncio.sleep(LOCK_POLL_S)
 
@@ -76,10 +79,11 @@ def _read_keys(folder: Path) -> StoreKeys:
 class KeyWatcher:
     """For a store that has a key. A secret that cannot be used changes nothing; the status says why."""
 
-    def __init__(self, running: RunningConfig, store: Store, tasks: Tasks) -> None:
+    def __init__(self, running: RunningConfig, store: Store, tasks: Tasks, conversion: Conversion) -> None:
         self._running = running
         self._store = store
         self._tasks = tasks
+        self._conversion = conversion
         self._converting = self._start_conversion()
         self._taken = store.cipher.keys
         self._seen: Keys | None = None
@@ -105,7 +109,7 @@ class KeyWatcher:
     async def _check(self) -> None:
         keys, now = await self._read_changed_keys(), self._store.clock.now()
         if keys is not None and keys != self._seen:
-            await self._store.rotation.add_keys(keys)
+            await rotation.add_keys(self._store, keys)
             self._seen_at = now
         elif keys is not None and now - self._seen_at >= self._settle_s():
             await self._use(keys)
@@ -117,7 +121,7 @@ class KeyWatcher:
         except SecretMissing as error:
             self._log_once(str(error))
             return None
-        missing = " and the key ".join(self._store.conversion.keys.missing_in(keys))
+        missing = " and the key ".join(self._store.keys.missing_in(keys))
         self._log_once(missing and f"the secret of [bus] encrypt lacks the key {missing}, which the store needs")
         return None if missing or self._is_in_use(keys) else keys
 
@@ -141,7 +145,7 @@ class KeyWatcher:
         self._converting.cancel()
         await asyncio.wait((self._converting,))
         try:
-            await self._store.rotation.use_keys(keys)
+            await rotation.use_keys(self._store, keys)
         except EsbError:
             self._converting = self._start_conversion()
             raise
@@ -149,4 +153,6 @@ class KeyWatcher:
         log.info("the secret of [bus] encrypt has changed; its keys are %s", ", ".join(key.id for key in keys.all))
 
     def _start_conversion(self) -> asyncio.Task[None]:
-        return self._tasks.start(encrypt_data_folder(self._store, self._running.services.health), name="encryption")
+        return self._tasks.start(
+            encrypt_data_folder(self._store, self._conversion, self._running.services.health), name="encryption"
+        )

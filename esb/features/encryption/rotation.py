@@ -9,35 +9,27 @@ from pathlib import Path
 
 from esb.engine.store.encryption import key_records, resealing
 from esb.engine.store.encryption.sealing import SealingConnection
-from esb.engine.store.reader import Readers
-from esb.engine.store.writer import CommitUnknown, Writer
-from esb.features.encryption.conversion import Conversion
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.engine.store.store import Store
+from esb.engine.store.writer import CommitUnknown
 from esb.keys import Keys
 from esb.message.cipher import KeyedCipher
 
 
-class Rotation:
-    """For a store that was opened with a key. The methods raise StoreError."""
+async def add_keys(store: Store, keys: Keys) -> None:
+    """Lets an encrypted store open values of these keys too. It seals with the same key. Raises StoreError."""
+    await store.writer.run_outside_transaction(partial(_add_keys, keys=keys))
 
-    def __init__(self, file: Path, writer: Writer, readers: Readers, conversion: Conversion) -> None:
-        self._file = file
-        self._writer = writer
-        self._readers = readers
-        self._conversion = conversion
 
-    async def add_keys(self, keys: Keys) -> None:
-        """Lets the store open values of these keys too. It seals with the same key as before."""
-        await self._writer.run_outside_transaction(partial(_add_keys, keys=keys))
-
-    async def use_keys(self, keys: Keys) -> None:
-        """Replaces the keys, of which the first seals from now on. The conversion must not run meanwhile. Raises
-        StoreKeyMissing when the store needs another one."""
-        await self.add_keys(keys)
-        try:
-            async with self._readers.paused():  # a query would look for the index of one key in the rows of the other
-                await self._writer.run_outside_transaction(partial(_use_keys, keys=keys, file=self._file))
-        finally:
-            self._conversion.keys = await self._readers.read(key_records.read_keys)
+async def use_keys(store: Store, keys: Keys) -> None:
+    """Replaces the keys, of which the first seals from now on. No conversion may run meanwhile. Raises StoreError, and
+    StoreKeyMissing when the store needs another key."""
+    await add_keys(store, keys)
+    try:
+        async with store.readers.paused():  # a query would look for the index of one key in the rows of the other
+            await store.writer.run_outside_transaction(partial(_use_keys, keys=keys, file=store.folder / DATABASE_NAME))
+    finally:
+        store.keys = await store.read(key_records.read_keys)
 
 
 def _add_keys(db: sqlite3.Connection, keys: Keys) -> None:

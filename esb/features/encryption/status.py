@@ -13,7 +13,6 @@ from esb.config.model import Config
 from esb.config.store_key import store_cipher
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.errors import SecretMissing
-from esb.features.encryption.conversion import describe_progress
 from esb.message.cipher import Cipher
 
 
@@ -36,7 +35,9 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def _describe_conversion(control: ControlBus) -> str:
-    conversion = None if control.bus is None else control.bus.store.conversion
+    from esb.features.encryption.conversion import Conversion, describe_progress
+
+    conversion = None if control.bus is None else control.bus.parts.find(Conversion)
     reason = await control.query(describe_progress, "" if conversion is None else conversion.activity)
     return f"{reason}; it waits: {conversion.error}" if reason and conversion and conversion.error else reason
 

@@ -218,7 +218,7 @@ async def test_a_whole_key_is_found_in_any_capitals_with_each_key_and_goes_with_
             for _ in range(2):
                 response = await ask(bus, q="mcroe")
                 assert (sorted(item["id"] for item in response["found"]), response["by_key"]) == (sorted(sent), True)
-                await until(lambda: not bus.bus.store.conversion.is_pending)
+                await until(lambda: not bus.bus.store.keys.earlier)
             if len(sent) == 3:
                 await prune_after(bus, 2)
                 assert await count_rows(bus, "keyed") == 0

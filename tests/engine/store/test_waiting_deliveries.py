@@ -199,7 +199,7 @@ async def test_a_store_that_could_not_be_opened_again_is_tried_again(
 ) -> None:
     monkeypatch.setattr("esb.engine.store.writer.REOPEN_DELAY_S", 0.01)
     async with opened(tmp_path) as store:
-        writer = store._writer
+        writer = store.writer
         transaction, opening = writer._in_transaction, writer._connection.open
 
         def failing(*arguments: Any) -> Any:

@@ -31,8 +31,8 @@ from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.store import Store
 from esb.errors import Conflict, StoreError, StoreKeyMissing
 from esb.features.cluster.store import cluster_keys
-from esb.features.encryption import conversion, row_conversion
-from esb.features.encryption.conversion import describe_progress
+from esb.features.encryption import conversion, rotation, row_conversion
+from esb.features.encryption.conversion import Conversion, describe_progress
 from esb.message.cipher import NO_CIPHER, Cipher
 
 GROUP = GroupKey("orders", "gather", "Jane-group", 1)
@@ -103,7 +103,7 @@ async def test_a_new_store_has_no_readable_value_and_nothing_to_convert(tmp_path
     await fill(tmp_path / "sealed", OLD_KEY)
     assert list(readable(tmp_path / "sealed")) == []
     async with opened(tmp_path / "sealed", cipher=cipher(OLD_KEY)) as store:
-        assert (store.conversion.is_pending, await store.query(describe_progress)) == (False, "")
+        assert (Conversion(store).is_pending, await store.query(describe_progress)) == (False, "")
 
 
 @CHANGES
@@ -112,7 +112,7 @@ async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: 
     async with opened(tmp_path, cipher=cipher(*before)) as store:
         rows = await store.query(plain_rows)
     async with opened(tmp_path, cipher=cipher(NEW_KEY, *before)) as store:
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
         await check_books(store)
         assert (tmp_path / "esb.db-wal").exists()
         assert list(readable(tmp_path)) == []
@@ -147,7 +147,7 @@ async def test_keys_lines_and_groups_hold_in_the_middle_of_a_conversion(
     await fill(tmp_path, *before)
     async with opened(tmp_path, cipher=cipher(*at_start)) as store:
         if NEW_KEY not in at_start:
-            await store.rotation.use_keys(cipher(NEW_KEY, OLD_KEY).keys)
+            await rotation.use_keys(store, cipher(NEW_KEY, OLD_KEY).keys)
         assert (await convert_chunks(store, chunks)).table is not None
         assert [(await order(store, n)).duplicate for n in range(9)] == [True] * 9
         with pytest.raises(Conflict, match="Jane-once-9"):
@@ -161,7 +161,7 @@ async def test_keys_lines_and_groups_hold_in_the_middle_of_a_conversion(
         assert (await store.write(lambda tx: cluster_keys.claim_keys(tx, [late])))[0].node == "first"
         for n in range(11):
             assert len(await store.query(message_queries.messages, key=f"customer=Jane-{n}")) == 1
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:
         assert [(await order(store, n)).duplicate for n in range(11)] == [True] * 11
     assert list(readable(tmp_path)) == []
@@ -197,9 +197,9 @@ async def test_an_earlier_key_is_kept_while_a_value_has_it(tmp_path: Path) -> No
         skipped = row_conversion.Position(("ledger",), total=1)
         await store.write(lambda tx: row_conversion.save_position(tx.db, skipped))
         with pytest.raises(StoreError, match="values in ledger still have an earlier key"):
-            await store.conversion.run_once()
+            await Conversion(store).run_once()
         assert len(rows_of(tmp_path, "SELECT id FROM store_key")) == 2
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
         assert rows_of(tmp_path, "SELECT id FROM store_key") == [(cipher(NEW_KEY).key_id,)]
 
 
@@ -213,8 +213,9 @@ async def test_a_reader_of_the_old_pages_delays_the_end_and_is_named(
         with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as reader:
             reader.execute("BEGIN")
             reader.execute("SELECT count(*) FROM message").fetchall()
-            running = asyncio.create_task(store.conversion.run())
-            await until(lambda: "another reader" in store.conversion.error)
+            converter = Conversion(store)
+            running = asyncio.create_task(converter.run())
+            await until(lambda: "another reader" in converter.error)
         await running
         assert list(readable(tmp_path)) == []
 
@@ -245,7 +246,7 @@ async def test_both_keys_are_needed_until_a_rotation_has_ended(tmp_path: Path) -
             async with opened(tmp_path, cipher=cipher(key)):
                 pass
     async with opened(tmp_path, cipher=cipher(OLD_KEY, NEW_KEY)) as store:  # the rotation is taken back
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
     async with opened(tmp_path, cipher=cipher(OLD_KEY)) as store:
         assert (await order(store, 0)).duplicate
 
@@ -260,7 +261,7 @@ async def test_a_store_of_an_earlier_release_is_migrated_and_encrypted(
     with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as db:
         db.executescript(_OLD_ROWS)
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
         journey = await store.query(read_journey, (await store.query(message_queries.messages, key="Jane-1"))[0].uid)
         assert (journey.body, journey.message.reason) == (b"Jane-body", "Jane is unknown")
         assert list(readable(tmp_path)) == []

@@ -14,6 +14,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.opening import open_store
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.store import Store
+from esb.features.encryption.conversion import Conversion
 
 VALUE = 'ä€😀 \\"q\\" <b>'.encode()
 """A part of the orders in each of these stores."""
@@ -40,7 +41,7 @@ async def test_a_store_of_an_earlier_release_is_encrypted_and_keeps_all(tmp_path
         async with open_store(folder, clock=SystemClock(), durable=False) as store:
             before = await contents(store)
         async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher_of(OLD_KEY)) as store:
-            await store.conversion.run_once()
+            await Conversion(store).run_once()
             assert await contents(store) == before
             assert (await store.query(check_accounting_now)).balanced
     assert files_with_value(tmp_path) == []

@@ -14,6 +14,8 @@ from support.waiting import record_calls, until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.health import list_problems, read_readiness
 from esb.engine.store.reader import Readers
+from esb.features.encryption import rotation
+from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.status import encryption_problems
 from esb.testing.harness import Harness
 
@@ -56,9 +58,9 @@ async def test_a_status_that_is_asked_for_while_the_key_changes_shows_the_conver
         store, control = bus.bus.store, create_control_bus(bus.bus)
         encrypting("", tmp_path, NEW_KEY, OLD_KEY)
         with record_calls(Readers, "paused") as pauses:
-            changing = asyncio.create_task(store.rotation.use_keys(cipher_of(NEW_KEY, OLD_KEY).keys))
+            changing = asyncio.create_task(rotation.use_keys(store, cipher_of(NEW_KEY, OLD_KEY).keys))
             await until(lambda: pauses.begun, pause=0)
-        assert not store.conversion.is_pending
+        assert not Conversion(store).is_pending
         problems = await encryption_problems(control)
         await changing
         assert f"keep the key {OLD_ID}" in "".join(item["reason"] for item in problems)

@@ -13,9 +13,9 @@ from support.waiting import record_calls, until
 from esb.engine.store.encryption.key_records import read_keys
 from esb.engine.store.reader import Readers
 from esb.errors import StoreError, StoreFull
+from esb.features.encryption import rotation
 from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.key_watcher import CHECK_INTERVAL_S, HEALTH_COMPONENT, SETTLE_S, KeyWatcher
-from esb.features.encryption.rotation import Rotation
 from esb.testing.harness import Harness
 
 THIRD_KEY = "the-third-key-of-the-tests-000000"
@@ -38,7 +38,7 @@ async def test_a_new_key_opens_at_once_seals_later_and_replaces_the_old_one(tmp_
         assert await keys_after(bus, CHECK_INTERVAL_S) == [OLD_KEY, NEW_KEY]
         assert await keys_after(bus, SETTLE_S) == [NEW_KEY, OLD_KEY]
         uids.append(await send(bus))
-        await until(lambda: not bus.bus.store.conversion.is_pending)
+        await until(lambda: not bus.bus.store.keys.earlier)
         encrypting("", tmp_path, NEW_KEY)
         await keys_after(bus, CHECK_INTERVAL_S)
         assert await keys_after(bus, SETTLE_S) == [NEW_KEY]
@@ -71,7 +71,7 @@ async def test_a_second_rotation_starts_the_conversion_again(tmp_path: Path, mon
     check_rows, reached = Conversion._check_rows, []
 
     async def held(self: Conversion) -> None:
-        reached.append(self.keys.current)
+        reached.append(self._store.keys.current)
         await until(lambda: bus.bus.store.cipher.key_id == cipher_of(THIRD_KEY).key_id)
         await check_rows(self)
 
@@ -83,7 +83,7 @@ async def test_a_second_rotation_starts_the_conversion_again(tmp_path: Path, mon
             await keys_after(bus, SETTLE_S)
             assert await keys_after(bus, SETTLE_S) == keys
             await until(lambda keys=keys: cipher_of(*keys).key_id in reached)
-        await until(lambda: not bus.bus.store.conversion.is_pending)
+        await until(lambda: not bus.bus.store.keys.earlier)
     async with open_bus(tmp_path, keys=THIRD_KEY) as bus:
         assert SENT in str(await delivery_of(bus, uid))
 
@@ -96,7 +96,7 @@ async def test_a_change_that_fails_is_shown_and_tried_again(tmp_path: Path) -> N
         await send(bus)
         encrypting("", tmp_path, NEW_KEY, OLD_KEY)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Rotation, "use_keys", full)
+            patch.setattr(rotation, "use_keys", full)
             await keys_after(bus, SETTLE_S)
             await keys_after(bus, SETTLE_S)
         assert "the disk is full" in bus.bus.services.healths[HEALTH_COMPONENT].reason

@@ -23,6 +23,7 @@ from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing
 from esb.features.encryption import rotation
+from esb.features.encryption.conversion import Conversion
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.registry import load_plugins
 
@@ -50,14 +51,14 @@ async def test_no_read_and_no_write_sees_a_mixture_of_keys(tmp_path: Path) -> No
 
     async def change() -> None:
         for keys in (BOTH.keys, cipher_of(OLD_KEY, NEW_KEY).keys) * 15 + (BOTH.keys,):
-            await store.rotation.use_keys(keys)
+            await rotation.use_keys(store, keys)
 
     async with opened(tmp_path, cipher=OLD) as store:
         await open_group(store)
         assert not await waits_in_line(store)
         changing = asyncio.create_task(change())
         await asyncio.gather(changing, write(), *(read() for _ in range(8)))
-        await store.conversion.run_once()
+        await Conversion(store).run_once()
         await check_books(store)
     async with opened(tmp_path, cipher=NEW) as store:
         assert await waits_in_line(store)
@@ -76,7 +77,7 @@ async def test_the_change_waits_for_a_query_that_has_begun(tmp_path: Path) -> No
         await open_group(store)
         reading = asyncio.ensure_future(store.query(slow))
         await until(begun.is_set)
-        changing = asyncio.create_task(store.rotation.use_keys(BOTH.keys))
+        changing = asyncio.create_task(rotation.use_keys(store, BOTH.keys))
         for _ in range(5):
             await accept(store, "erp")
         assert store.cipher.key_id == OLD.key_id
@@ -89,7 +90,7 @@ async def test_the_change_waits_for_a_query_that_has_begun(tmp_path: Path) -> No
 async def test_a_reader_from_before_opens_values_of_the_new_key(tmp_path: Path) -> None:
     async with opened(tmp_path, cipher=OLD) as store:
         with open_reader(tmp_path) as reader:
-            await store.rotation.use_keys(BOTH.keys)
+            await rotation.use_keys(store, BOTH.keys)
             stored = await accept(store, "erp", data=b"Jane")
             assert reader.query(read_journey, stored.uid).body == b"Jane"
 
@@ -100,7 +101,7 @@ async def test_a_reader_of_another_process_fails_when_it_may_have_met_a_key_that
     async with opened(tmp_path, cipher=OLD) as store:
         monkeypatch.setattr("esb.engine.store.sqlite.open_checks.find_cipher", lambda folder: OLD)
         with pytest.raises(StoreKeyMissing, match=NEW.key_id), open_reader(tmp_path):
-            await store.rotation.use_keys(BOTH.keys)
+            await rotation.use_keys(store, BOTH.keys)
 
 
 async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_path: Path) -> None:
@@ -115,9 +116,10 @@ async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_pat
     async with opened(tmp_path, cipher=OLD) as store:
         writing = asyncio.create_task(store.bodies.write(upload()))
         await halfway.wait()
-        await store.rotation.use_keys(BOTH.keys)
-        converting = asyncio.create_task(store.conversion.run_once())
-        await until(lambda: converting.done() or "being received" in store.conversion.activity)
+        await rotation.use_keys(store, BOTH.keys)
+        conversion = Conversion(store)
+        converting = asyncio.create_task(conversion.run_once())
+        await until(lambda: converting.done() or "being received" in conversion.activity)
         go_on.set()
         body = await writing
         await accept(store, "erp", body=body)
@@ -130,8 +132,8 @@ async def test_a_key_that_the_store_needs_is_not_given_up(tmp_path: Path) -> Non
     async with opened(tmp_path, cipher=OLD) as store:
         assert not await waits_in_line(store)
         with pytest.raises(StoreKeyMissing, match=OLD.key_id):
-            await store.rotation.use_keys(NEW.keys)
-        assert (store.cipher.key_id, store.conversion.is_pending) == (OLD.key_id, False)
+            await rotation.use_keys(store, NEW.keys)
+        assert (store.cipher.key_id, Conversion(store).is_pending) == (OLD.key_id, False)
         assert await waits_in_line(store)
 
 
@@ -146,7 +148,7 @@ async def test_a_change_that_fails_leaves_the_old_key_in_use(tmp_path: Path, mon
         assert not await waits_in_line(store)
         monkeypatch.setattr(resealing, "begin", failing)
         with pytest.raises(StoreError):
-            await store.rotation.use_keys(BOTH.keys)
+            await rotation.use_keys(store, BOTH.keys)
         assert await waits_in_line(store)
         assert (store.cipher.key_id, rows_of(tmp_path, "SELECT id FROM store_key")) == (OLD.key_id, [(OLD.key_id,)])
 
@@ -164,8 +166,8 @@ async def test_after_a_commit_with_an_unknown_outcome_the_file_decides(
         await open_group(store)
         assert not await waits_in_line(store)
         with pytest.raises(OutcomeUnknown):
-            await store.rotation.use_keys(BOTH.keys)
-        assert (store.cipher.key_id, store.conversion.keys.current) == (key_id, key_id)
+            await rotation.use_keys(store, BOTH.keys)
+        assert (store.cipher.key_id, store.keys.current) == (key_id, key_id)
         assert await waits_in_line(store)
         assert GROUP in await store.query(aggregates.read_groups, [GROUP])
 
@@ -180,6 +182,6 @@ async def test_a_worker_seals_shared_files_with_the_key_of_its_store(tmp_path: P
         workers.save_checkpoint("source", b"position")
         assert OLD.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"position"
         assert workers.read_checkpoint("source") == b"position"
-        await store.rotation.use_keys(BOTH.keys)
+        await rotation.use_keys(store, BOTH.keys)
         workers.save_checkpoint("source", b"later")
         assert NEW.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"later"

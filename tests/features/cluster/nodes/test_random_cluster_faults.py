@@ -145,7 +145,7 @@ class Pair:
         made, one = self._open.pop(name)
         if killed:
             one.bus.drain = _at_once  # type: ignore[method-assign]
-            writer = one.bus.store._writer
+            writer = one.bus.store.writer
             writer.enqueue_transaction = writer.enqueue_settlement = writer.enqueue_settlements = _refused
         await made.__aexit__(None, None, None)
 
