@@ -29,6 +29,7 @@ from esb.engine.staged.request_protocol import StepRequests, UnknownReplies, Wai
 from esb.engine.staged.resume import decisions_of, message_at_stage, read_body, replan, step_index, stored_message
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, OpenMessage
+from esb.engine.store.stages import Stage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.config_format import noting_differences_apart
 from esb.plugin.interfaces import Codec
@@ -198,11 +199,11 @@ class _Continuation(Struct, frozen=True):
     each: Callable[[ReplanResult], bool] | None
 
     def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> ReplanResult:
-        if new.stage.startswith("remote:"):
+        if Stage.parse(new.stage).kind == "remote":
             return self._continue_requests(new, key, data, row)
         inner = self._made_results(new.made_messages)
         state, reason, more = new.state, new.reason, False
-        if new.stage.startswith("split:"):
+        if Stage.parse(new.stage).kind == "split":
             parts, error, more = self._split(new, row)
             inner += parts
             state, reason = ("split", "") if error is None else ("quarantined", describe(error))
@@ -225,7 +226,7 @@ class _Continuation(Struct, frozen=True):
     ) -> ReplanResult:
         """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
         staged = replace(_as_stored(new, row), answers={})
-        while new.stage.startswith("remote:"):
+        while Stage.parse(new.stage).kind == "remote":
             found = replay_requests(self.planners[new.route], staged, self.replies, self.json, self.listener)
             if found.new is None:
                 reason = f"the reply of {' and '.join(found.unknown)}"
@@ -253,7 +254,7 @@ class _Continuation(Struct, frozen=True):
     def _after_requests(self, part: NewMessage) -> OpenMessage | None:
         """A part behind its steps with requests; None when a reply is not known."""
         row = _as_stored(part, None)
-        while row.stage.startswith("remote:"):
+        while Stage.parse(row.stage).kind == "remote":
             found = replay_requests(self.planners[row.route], row, self.replies, self.json, None)
             if found.new is None:
                 return None

@@ -12,8 +12,9 @@ from esb.admin.serializers import format_time, to_text
 from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.store.journeys import AttemptRow, DeliveryRow
-from esb.engine.store.outbox.handed_over import KEY_PENDING, MAX_FRAME_BYTES
+from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.records import is_slip
+from esb.engine.store.stages import Stage
 from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
@@ -207,7 +208,8 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
     stopped; `halt` applies to all messages: the bus is not running, or the broker is away."""
     if halt is not None and halt.kind == "stopped":
         return explain_halt("", halt, accepted)
-    if stage == KEY_PENDING:
+    kind = Stage.parse(stage).kind
+    if kind == "key":
         why = "waiting for the other nodes: one of them may have the same idempotency key"
         if halt is not None:
             return WaitReason(
@@ -218,10 +220,10 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
     if stopped:
         do = "fix the cause, then restart esb; esb plugin list shows details"
         return WaitReason(f"the route is stopped: {stopped}", accepted, None, do, "esb plugin list")
-    if stage.startswith("parts:"):
+    if kind == "parts":
         do = "nothing to do: the parts are gathered when the last one is planned"
         return WaitReason("waiting for all parts of the message", accepted, None, do)
-    if stage.startswith("remote:"):
+    if kind == "remote":
         do = "see its requests, which are listed as deliveries"
         return WaitReason("requests sent to other systems, waiting for the replies", accepted, None, do, "esb waiting")
     return WaitReason(

@@ -30,6 +30,7 @@ from esb.engine.staged.resume import (
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage, OpenMessage, Progress
+from esb.engine.store.stages import Stage
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
 from esb.message.causes import Cause
@@ -440,7 +441,7 @@ def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec)
     source, route = row.source, planner.route
     if not route.streaming:
         with suppress(PlanEnded, MessageError):  # the split has run the same steps
-            at_split = replace(row, stage=f"split:{route.split_index}")
+            at_split = replace(row, stage=str(Stage("split", str(route.split_index))))
             source = source_with_variables(message_at_stage(planner, at_split, read_body(row), json))
     origin = GroupOrigin(
         derived_uid("gathered", *name[:3], row.uid), row.row, dict(row.headers), dict(source), row.caller

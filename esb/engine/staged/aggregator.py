@@ -26,7 +26,6 @@ from esb.engine.staged.aggregation_state import (
 )
 from esb.engine.staged.large_groups import LARGE_BYTES, make_group_message
 from esb.engine.staged.resume import (
-    OWNED_FOLD,
     continue_after,
     end_at_stage,
     find_step,
@@ -42,7 +41,7 @@ from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostP
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import MessageState, NewDelivery, OpenMessage, Progress
-from esb.engine.store.stages import stages_of
+from esb.engine.store.stages import Stage, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.causes import Cause
 
@@ -111,7 +110,7 @@ class Aggregator:
         self._held_routes.clear()
         await self._end_removed_steps()
         last = await self._store.read(step_requests.last_message_row)
-        for kind in ("fold", OWNED_FOLD):
+        for kind in ("fold", "fold-here"):
             await self._context.process_staged(kind, last, PAGE_MESSAGES, self._aggregate_page)
         await self._end_split_groups()
         if self._store.maintenance.is_clock_unconfirmed:
@@ -249,7 +248,7 @@ class Aggregator:
         """A message keeps the `former` name while it has to look for that group, or its own, on another node."""
         if item.former is not None and item.former in known:
             return item._replace(name=item.former, former=None)
-        has_arrived = item.row.stage.startswith(OWNED_FOLD) and self._is_local(item.row.route, item.name)
+        has_arrived = Stage.parse(item.row.stage).kind == "fold-here" and self._is_local(item.row.route, item.name)
         return item._replace(former=None) if has_arrived else item
 
     def _forward_if_remote(self, item: Arrival | Progress) -> Arrival | Progress:

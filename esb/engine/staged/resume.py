@@ -25,8 +25,6 @@ from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, HeadedCodec
 
-OWNED_FOLD = "fold-here"
-"""The stage of a message in front of an aggregating step, at the node that owns its key."""
 UNJOINED = "unjoined"
 """Set in `source.gathered` of a message whose stored body is the array of its group's items."""
 

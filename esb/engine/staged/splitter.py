@@ -342,7 +342,9 @@ class Splitter:
 
     async def _commit(self, progress: Progress, split: Planner | None = None) -> None:
         """Commits a chunk, and wakes the tasks that continue it. `split` is the planner of its parts."""
-        has_keys = progress.has_part_keys or (progress.part_key is not None and progress.message.stage == "release")
+        has_keys = progress.has_part_keys or (
+            progress.part_key is not None and Stage.parse(progress.message.stage).kind == "release"
+        )
         if has_keys and self._has_shared_keys(progress.message.route):
             progress = replace(progress, shares_keys=True)
         await (self._writer.commit(progress) if split is None else self._writer.commit_parts(split, progress))
@@ -405,4 +407,4 @@ def _with_likenesses(file: SplitFile, reader: PartReader) -> SplitFile:
 def after_split(planner: Planner, progress: Progress) -> Progress:
     """The progress of a message whose parts are all made. It stays open when the route aggregates them again."""
     stop = planner.route.rejoin_index()
-    return progress if stop is None else replace(progress, state="open", stage=f"parts:{stop}")
+    return progress if stop is None else replace(progress, state="open", stage=str(Stage("parts", str(stop))))

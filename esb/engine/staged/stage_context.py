@@ -14,7 +14,7 @@ from esb.engine.routing.planner import Planner
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.records import OpenMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.engine.store.stages import Stage
+from esb.engine.store.stages import Stage, StageKind
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe
@@ -95,7 +95,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
         return planned, lost
 
     async def process_staged(
-        self, kind: str, last: int, page_size: int, process: Callable[[Sequence[OpenMessage]], Awaitable[None]]
+        self, kind: StageKind, last: int, page_size: int, process: Callable[[Sequence[OpenMessage]], Awaitable[None]]
     ) -> None:
         """Reads the messages that wait at a stage, up to the row `last`, and processes them page by page. Messages that
         arrive meanwhile may come without end; they are left for the next run."""

@@ -16,7 +16,6 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.sender import Result
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
-from esb.engine.staged.resume import OWNED_FOLD
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, OpenMessage, StoredDelivery
 from esb.engine.store.stages import Stage
@@ -27,7 +26,7 @@ from esb.plugin.interfaces import Accepted, Incoming
 T = TypeVar("T")
 Results = Sequence[Accepted | Exception]
 
-_SPAN_NAMES = {"split": "split", "fold": "aggregate", OWNED_FOLD: "aggregate", "remote": "request"}
+_SPAN_NAMES = {"split": "split", "fold": "aggregate", "fold-here": "aggregate", "remote": "request"}
 
 
 def error_type(error: BaseException) -> str:

@@ -18,6 +18,7 @@ from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, OpenMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.stages import is_at_step
 from esb.message.causes import Cause
 
 MAX_LOST_PARTS = 1000
@@ -240,7 +241,7 @@ def read_group_keys(db: sqlite3.Connection) -> list[GroupKey]:
 
 def has_awaited(db: sqlite3.Connection) -> bool:
     """Whether messages from other nodes are still to enter their groups."""
-    query = "SELECT 1 FROM message WHERE stage <> '' AND stage GLOB 'fold-here*' LIMIT 1"
+    query = f"SELECT 1 FROM message WHERE stage <> '' AND {is_at_step('stage', 'fold-here')} LIMIT 1"
     return db.execute(query).fetchone() is not None
 
 

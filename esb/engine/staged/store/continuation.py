@@ -28,6 +28,7 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import NewBody, NewMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite import body_table
+from esb.engine.store.stages import Stage
 from esb.errors import StoreError, counted
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
@@ -76,7 +77,7 @@ def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int
     """The rows of a chunk by the row of its message, if the store can change nothing of its parts. They are built
     before the transaction, because a split waits for the store's thread."""
     message = progress.message
-    if message.made != "source" or not message.stage.startswith("split:") or progress.has_part_keys:
+    if message.made != "source" or Stage.parse(message.stage).kind != "split" or progress.has_part_keys:
         return {}
     return {message.row: draft_parts(progress.made, message.row, None, numbers, now)}
 
@@ -92,7 +93,7 @@ def commit_progress(
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
     parents = {row[0]: Parent(*row[1:]) for row in found}
     request_states: dict[int, list[str]] = {}
-    remote = [progress.message.row for progress in changes if progress.message.stage.startswith("remote:")]
+    remote = [progress.message.row for progress in changes if Stage.parse(progress.message.stage).kind == "remote"]
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
         request_states.setdefault(row, []).append(state)
     chunks = []
@@ -123,7 +124,7 @@ def _chunk(
         raise StoreError(f"message {message.uid} does not exist any more")
     _check_position(progress, parent)
     progress = part_keys.apply_part_keys(transaction, progress)
-    if message.stage == "release":
+    if Stage.parse(message.stage).kind == "release":
         _save_new_plan(transaction.db, progress)
         progress, before = _skip_planned(transaction.db, progress)
         # It makes its requests again, by another configuration; finished ones with a kept answer are not repeated.

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from esb.engine.store.encryption.key_names import stored_name
-from esb.engine.store.outbox.handed_over import KEY_CONFLICT, KEY_DUPLICATE, KEY_PENDING
+from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.outbox.idempotency import (
     DUPLICATE_STATES,
     IS_KEY,
@@ -24,6 +24,7 @@ from esb.engine.store.outbox.idempotency import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
+from esb.engine.store.stages import Stage
 from esb.message.causes import Cause
 
 _HELD_SCOPE = "held repeat"
@@ -52,15 +53,15 @@ class Holder(NamedTuple):
 def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
     """Saves the keys of new or released parts. Returns the progress without the deliveries of repeated ones."""
     message = progress.message
-    if message.made == "part" and message.stage.startswith((KEY_CONFLICT, KEY_DUPLICATE)):
+    if message.made == "part" and Stage.parse(message.stage).kind in ("conflict", "taken"):
         _mark_held(transaction, message.uid, progress.state)
-    if progress.part_key is not None and message.stage == "release":
+    if progress.part_key is not None and Stage.parse(message.stage).kind == "release":
         return PartKeys(transaction, progress).apply_to_released(progress.part_key)
     if any(new.part_key is not None for new in progress.made):
         keys = PartKeys(transaction, progress)
         made = [keyed for new in progress.made if (keyed := keys.apply_to_new(new)) is not None]
         progress = replace(progress, made=made)
-        ends_empty = progress.stage.startswith("parts:") and not (made or progress.reason)
+        ends_empty = Stage.parse(progress.stage).kind == "parts" and not (made or progress.reason)
         if ends_empty and transaction.db.execute(f"{_PARTS} LIMIT 1", (message.row,)).fetchone() is None:
             return replace(progress, state="split", stage="")  # all parts are duplicates: nothing is gathered
     return progress
@@ -68,8 +69,8 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
 
 def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
     """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
-    is_broken = progress.stage.startswith("parts:") and progress.reason
-    if is_broken or (progress.message.stage == "release" and progress.stage):
+    is_broken = Stage.parse(progress.stage).kind == "parts" and progress.reason
+    if is_broken or (Stage.parse(progress.message.stage).kind == "release" and progress.stage):
         query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS}) AND {IS_KEY}"
         transaction.db.execute(query, ("unsent" if is_broken else "open", progress.message.row))
 

@@ -23,6 +23,7 @@ from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, S
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.stages import StageKind, is_at_step
 from esb.plugin.remote_steps import Answer
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
@@ -32,9 +33,8 @@ _PLANNED = f"""SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.s
 CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, {body_table.content()}, b.media, b.size, m.parts,
 p.uid, m.part, m.last, m.trace, b.sha256 FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
 LEFT JOIN message p ON p.id = m.parent"""
-_OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key' AND m.stage NOT GLOB 'fold*'
-AND m.stage NOT GLOB 'parts*' AND m.stage NOT GLOB 'remote*' AND m.id > ? ORDER BY m.id LIMIT ?"""
-_STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
+_OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key'
+AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
@@ -96,10 +96,11 @@ def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable
 
 
 def read_staged(
-    db: sqlite3.Connection, kind: str, limit: int, after: int, file: Callable[[str], BodyFile]
+    db: sqlite3.Connection, kind: StageKind, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> list[OpenMessage]:
     """Messages that wait before a step of this kind, in order."""
-    return _open_messages(db, db.execute(_STAGED, (f"{kind}:*", after, limit)).fetchall(), file)
+    query = f"{_PLANNED} WHERE m.stage <> '' AND {is_at_step('m.stage', kind)} AND m.id > ? ORDER BY m.id LIMIT ?"
+    return _open_messages(db, db.execute(query, (after, limit)).fetchall(), file)
 
 
 def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:

@@ -15,8 +15,6 @@ _RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_s
 
 KEY_PENDING, KEY_OWNED = "key", "plan"
 """Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
-KEY_DUPLICATE, KEY_CONFLICT = "taken:", "conflict:"
-"""Stages of a message whose key another node owns (its name follows): with the same body, or with another one."""
 MAX_FRAME_BYTES = 1 << 20
 """Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
 node."""

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
-from esb.engine.staged.resume import OWNED_FOLD
 from esb.engine.staged.store.key_owners import (
     KEY_OWNER_PREFIX,
     forwarded_id,
 )
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+from esb.engine.store.stages import Stage
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
@@ -62,7 +62,7 @@ _decode = msgspec.json.Decoder(ForwardedState).decode
 def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
     """The delivery that forwards a message to the node that owns its key. None when the message is there already or
     needs no forwarding. A message whose key had another text in format 1 goes to the owner of that text first."""
-    row, is_forwarded = arrival.row, arrival.row.stage.startswith(OWNED_FOLD)
+    row, is_forwarded = arrival.row, Stage.parse(arrival.row.stage).kind == "fold-here"
     name = arrival.name if is_forwarded else arrival.former or arrival.name
     if (is_forwarded and arrival.former is None) or arrival.planner.route.steps[arrival.stop].step.of_parts:
         return None
@@ -163,7 +163,7 @@ class KeyOwnerSender:
             headers=row.headers,
             source=sent.source,
             caller=sent.caller,
-            stage=f"{OWNED_FOLD}:{stops[sent.step]}",
+            stage=str(Stage("fold-here", str(stops[sent.step]))),
             trace=sent.trace,
             config_hash=planner.route.config_hash,
         )

@@ -10,13 +10,12 @@ from msgspec import Struct
 from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.outbox.handed_over import (
-    KEY_CONFLICT,
-    KEY_DUPLICATE,
     KEY_OWNED,
     KEY_PENDING,
 )
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.stages import Stage
 
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
@@ -75,7 +74,7 @@ def save_owners(transaction: Transaction, keys: Sequence[tuple[ClusterKey, str]]
         key = item.scope, item.key
         db.execute(_SAVE_OWNER, (*stored_name(db, key, "keyring"), item.node, item.sha256, item.expires))
         for row, sha256 in db.execute(_WAITING, stored_name(db, key)).fetchall():
-            other = f"{KEY_DUPLICATE if sha256 == item.sha256 else KEY_CONFLICT}{name}"
+            other = str(Stage("taken" if sha256 == item.sha256 else "conflict", name))
             stage = KEY_OWNED if item.node == node else other
             transaction.db.execute("UPDATE message SET stage = ? WHERE id = ?", (stage, row))
             count += 1

@@ -23,6 +23,7 @@ from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR
+from esb.engine.store.stages import is_at_step
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, groups, holds, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
@@ -50,7 +51,7 @@ FROM delivery d JOIN delivery o ON o.batch = d.batch AND o.target = d.target WHE
 AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 'parked', 'dead')"""
 """The members of the open batches of a message, each with whether the target may have it. A batch is saved when its
 first attempt begins."""
-_ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND (stage GLOB 'remote:*'
+_ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND ({is_at_step("stage", "remote")}
 OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND nr >= {FIRST_REQUEST_NR} AND state IN {_UNENDED}))"""
 
 
