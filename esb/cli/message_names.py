@@ -14,6 +14,7 @@ from esb.admin.messages.message_words import batch_ids, format_name
 from esb.cli.client import call_api
 from esb.cli.output import CommandError, is_interactive, print_table
 from esb.config.model import Config
+from esb.errors import EsbError
 
 MAX_CANDIDATES = 5
 
@@ -60,7 +61,8 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
     except CommandError as error:
         from esb.admin.messages.search import MAX_QUERY_CHARS, single_hit
 
-        if not error.message.startswith("C404") or not 0 < len(request["id"].strip()) <= MAX_QUERY_CHARS:
+        is_unknown = isinstance(error.__cause__, EsbError) and error.__cause__.code == "C404"
+        if not is_unknown or not 0 < len(request["id"].strip()) <= MAX_QUERY_CHARS:
             raise
         response = call_api(file, "GET", "/search", {"q": request["id"], "limit": MAX_CANDIDATES})
         if uid := single_hit(response):

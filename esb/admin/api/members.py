@@ -29,6 +29,7 @@ from esb.admin.serializers import format_time
 from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
 from esb.engine.store.sqlite.locations import SOCKET_NAME
 from esb.errors import EsbError
+from esb.message.causes import derive_facts
 
 log = logging.getLogger("esb.admin")
 
@@ -38,7 +39,6 @@ Without it the whole group is asked."""
 _LIMITED: Final = f"?{WITHIN}"
 """Ends the path of a request that is limited to routes. A node of an earlier version would ignore the parameter, and
 refuses this path."""
-_UNKNOWN_REQUEST: Final = "unknown request"
 READ_TIMEOUT_S: Final = 10.0
 """The time that a worker has to respond to a read."""
 
@@ -150,18 +150,24 @@ def encode_request(endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[str, 
     return f"{path}?{query}" if query else path, body
 
 
+class UnknownRequest(NotFound):
+    """Another node has called an endpoint that this one lacks. Older nodes answer with 404."""
+
+    admin_status = 501
+
+
 def find_shared_endpoint(method: str, path: str) -> Endpoint:
     """An endpoint that other nodes may call. Raises NotFound."""
     for endpoint in list_endpoints():
         if (endpoint.method, endpoint.path) == (method, path) and not endpoint.is_local:
             return endpoint
-    raise NotFound(f"{_UNKNOWN_REQUEST} {method} {path}"[:100])
+    raise UnknownRequest(f"unknown request {method} {path}"[:100])
 
 
 def _member_response(name: str, status: int, answer: Any) -> MemberResponse:
     """A 404 means that the node does not have the object, and is not reported. A node of an earlier version that does
     not know the request is missing in the response."""
-    is_unknown = status == 404 and str(answer.get("title")).startswith(_UNKNOWN_REQUEST)
+    is_unknown = status == 404 and derive_facts("response", "404", str(answer.get("title"))).cause == "unknown-request"
     return MemberResponse(f"node {name}", 501 if is_unknown else status, answer)
 
 

@@ -36,9 +36,11 @@ async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | 
         return False, _describe_failure(error)
 
 
-async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: str) -> tuple[bool | None, str]:
-    """Probes a target for an operator. `last_error` is code and text of a delivery that waits for a retry. It decides
-    where the response proves no more than a connection."""
+async def diagnose_target(
+    spec: TargetSpec, services: BusServices, last_code: str, last_error: str
+) -> tuple[bool | None, str]:
+    """Probes a target for an operator. `last_code` and `last_error` are of a delivery that waits for a retry. They
+    decide where the response proves no more than a connection."""
     ping = spec.component.ping
     if ping is None or spec.component.probe is None:
         return await probe_target(spec, services)
@@ -47,9 +49,12 @@ async def diagnose_target(spec: TargetSpec, services: BusServices, last_error: s
             is_proof, detail = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
         return False, _describe_failure(error)
-    if not last_error or last_error.startswith(NOT_CONNECTED):
+    if not last_code or last_code in NOT_CONNECTED:
         return True, detail
-    return is_proof, f"{detail}; a waiting delivery failed with {last_error}; esb now {spec.name} retries it"
+    return (
+        is_proof,
+        f"{detail}; a waiting delivery failed with {last_code} {last_error}; esb now {spec.name} retries it",
+    )
 
 
 def _describe_failure(error: BaseException) -> str:

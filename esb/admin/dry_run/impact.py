@@ -49,12 +49,25 @@ READ_TIMEOUT_S: Final = 600.0
 """Time limit for reading one store."""
 
 
+class Destination(Struct, frozen=True):
+    """The targets of a plan, or else its final state with code and reason."""
+
+    targets: str = ""
+    state: str = ""
+    why: str = ""
+
+    def __str__(self) -> str:
+        return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
+
+
 class Difference(Struct, frozen=True):
     """The difference of one message. `what` is the same text for all messages that differ in the same way."""
 
     kind: DifferenceKind
     what: str
     details: Callable[[Mask], tuple[str, ...]] = lambda mask: ()
+    after: Destination = Destination()
+    before: Destination = Destination()
 
 
 class ComparedMessage(Struct, frozen=True):
@@ -118,6 +131,8 @@ class ImpactComparison:
         self._groups: dict[tuple[str, DifferenceKind, str], DifferenceGroup] = {}
         self._changed_templates = _find_changed_templates(before.config, after.config)
         self.impact = Impact()
+        self.differences: list[Difference] = []
+        """The first difference of each group that this comparison has added."""
 
     def resume(self, impact: Impact) -> None:
         """Continues from an earlier result."""
@@ -170,6 +185,7 @@ class ImpactComparison:
                 row.route, owner, shift.kind, shift.what, details=shift.details(seen.hidden_by(self._mask))
             )
             self.impact.groups.append(group)
+            self.differences.append(shift)
         group.count += 1
         if len(group.examples) < self._max_examples:
             group.examples = (*group.examples, uid)
@@ -179,12 +195,12 @@ class ImpactComparison:
         old, new = _failures(before), _failures(after)
         if new != old and new.total() >= old.total():
             first = next(item for item in after.with_inner() if _failure(item) in new - old)
-            return Difference("fails", _state_text(first), lambda mask: (mask.text(first.reason),))
+            return Difference("fails", str(_end_of(first)), lambda mask: (mask.text(first.reason),))
         if new != old:
             first = next(item for item in before.with_inner() if _failure(item) in old - new)
-            return Difference("passes", f"{_destination_text(after)}, was {_state_text(first)}")
+            return _moved("passes", _destination(after), _end_of(first))
         if _targets(before) != _targets(after):
-            return Difference("elsewhere", f"{_destination_text(after)}, was {_destination_text(before)}")
+            return _moved("elsewhere", _destination(after), _destination(before))
         return self._content_difference(before, after)
 
     def _content_difference(self, before: ReplanResult, after: ReplanResult) -> Difference | None:
@@ -209,7 +225,7 @@ class ImpactComparison:
         return (
             None
             if _end_states(before) == _end_states(after)
-            else Difference("otherwise", f"{_destination_text(after)}, was {_destination_text(before)}")
+            else _moved("otherwise", _destination(after), _destination(before))
         )
 
 
@@ -330,12 +346,15 @@ def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
     return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
 
 
-def _destination_text(result: ReplanResult) -> str:
-    """The targets of a plan, or its final state."""
+def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Difference:
+    return Difference(kind, f"{after}, was {before}", after=after, before=before)
+
+
+def _destination(result: ReplanResult) -> Destination:
     targets = dict.fromkeys(_targets(result))
-    return f"to {', '.join(sorted(targets))}" if targets else _state_text(result)
+    return Destination(", ".join(sorted(targets))) if targets else _end_of(result)
 
 
-def _state_text(result: ReplanResult) -> str:
+def _end_of(result: ReplanResult) -> Destination:
     """State, code and the reason without its values, so that equal failures have equal texts."""
-    return " ".join(filter(None, (result.state, result.code, fingerprint(result.reason))))
+    return Destination(state=result.state, why=f"{result.code} {fingerprint(result.reason)}".strip())

@@ -42,6 +42,6 @@ async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
     bus, name = control.require_bus(), check_name("target", request["target"], control.config.targets)
     spec = control.config.targets[name]
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
-    last_error = "" if last is None else f"{last.code} {last_error_text(last)}"
-    reachable, text = await diagnose_target(spec, bus.services, last_error)
+    last_error = ("", "") if last is None else (last.code, last_error_text(last))
+    reachable, text = await diagnose_target(spec, bus.services, *last_error)
     return {"target": name, "ok": reachable, "said": text}

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from esb.admin.changes.config_plan import DEFAULT_LAST, MAX_SHOWN, count_waiting, describe_impact, impact_json
-from esb.admin.changes.impact_view import DifferenceGroupJson, hide_in_impact
+from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.impact import ImpactComparison, compare_newest
+from esb.admin.dry_run.impact import Destination, Difference, ImpactComparison, compare_newest
 from esb.admin.dry_run.replan import Replanner
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import BadRequest, parse_limit
@@ -28,6 +28,7 @@ from esb.features.tables.responses import CellProblem, Review
 from esb.features.tables.table import Row, Table, is_blank
 from esb.features.tables.trial import open_version, running_replanner
 from esb.features.tables.views import describe_tables
+from esb.redaction import hide_quoted
 
 MAX_NAMED: Final = 20
 """Messages that are named for each effect."""
@@ -104,38 +105,37 @@ async def _add_effects(
     review["summary"] = list(describe_impact(impact))
     if bus.cluster.node.is_clustered:
         review["summary"].append("messages that other machines have accepted were not tested")
-    groups, names = sorted(impact["groups"], key=lambda group: -group["count"])[:MAX_SHOWN], dict[str, str]()
+    effects = (_describe_effect(item) for item in comparison.differences)
+    pairs = zip(impact["groups"], map(hide_quoted, effects) if request.get("withhold") else effects, strict=True)
+    groups, names = sorted(pairs, key=lambda pair: -pair[0]["count"])[:MAX_SHOWN], dict[str, str]()
     for store in stores:
         with open_read_access(store) as access:
-            ids = [id for group in groups for id in group["examples"]]
+            ids = [id for group, _ in groups for id in group["examples"]]
             names |= await name_messages(ControlBus(bus.config, access, None), ids)
     tested = f"of the last {counted(impact['looked'], 'message')}"
     review["effects"] = [
         {
-            "text": f"{group['count']} {tested} would {_describe_effect(group)}"
-            + f" (route {group['route']})" * (len(routes) > 1),
+            "text": f"{group['count']} {tested} would {effect}" + f" (route {group['route']})" * (len(routes) > 1),
             "kind": group["kind"],
             "count": group["count"],
             "details": list(group["details"]),
             "messages": [{"id": id, "name": names.get(id, "")} for id in group["examples"]],
         }
-        for group in groups
+        for group, effect in groups
     ]
     waiting, targets = await asyncio.to_thread(count_waiting, stores), await asyncio.to_thread(targets_of, table)
     review["waiting"] = [{"target": name, "waiting": waiting[name]} for name in targets if waiting.get(name)]
 
 
-def _describe_destination(text: str, go: str = "go", be: str = "be") -> str:
+def _describe_destination(end: Destination, go: str = "go", be: str = "be") -> str:
     """Puts a verb before "to erp", or before a state and its reason."""
-    state, _, reason = text.partition(" ")
-    return f"{go} {text}" if state == "to" else f"{be} {state}" + f" ({reason})" * bool(reason)
+    return f"{go} {end}" if end.targets else f"{be} {end.state}" + f" ({end.why})" * bool(end.why)
 
 
-def _describe_effect(group: DifferenceGroupJson) -> str:
-    what = group["what"]
-    after, _, before = what.partition(", was ")
-    match group["kind"]:
-        case "elsewhere" if after.startswith("to ") and before.startswith("to "):
+def _describe_effect(difference: Difference) -> str:
+    what, after, before = difference.what, difference.after, difference.before
+    match difference.kind:
+        case "elsewhere" if after.targets and before.targets:
             return f"go {after}, not {before}"
         case "elsewhere":
             return f"{_describe_destination(after)} instead of {_describe_destination(before, 'going', 'being')}"

@@ -42,6 +42,7 @@ class Unread(Struct, frozen=True):
 
     reason: str
     after_s: float
+    is_about_marker: bool = False
 
 
 def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None]) -> dict[str, str]:
@@ -278,7 +279,8 @@ class FileSource:
         """Why this source does not read a file now; None when it will."""
         trigger = self._trigger
         if trigger is not None and trigger.is_marker(name):
-            return Unread("it is a marker file, and its data file is missing", source_rules.UNREAD_AFTER_S)
+            reason = "it is a marker file, and its data file is missing"
+            return Unread(reason, source_rules.UNREAD_AFTER_S, is_about_marker=True)
         if name.endswith(".bad.csv"):
             return Unread("its name ends in .bad.csv; if its rows are corrected, give it another name", 0.0)
         if not self.accepts(folder, name) or not file_names.matches(name, self._options.match):
@@ -286,7 +288,7 @@ class FileSource:
         if trigger is None:
             return None
         age = source_rules.MARKER_AFTER_S if trigger.is_shared else source_rules.UNREAD_AFTER_S
-        return Unread(f"it waits for its marker file {trigger.marker_name(name)}", age)
+        return Unread(f"it waits for its marker file {trigger.marker_name(name)}", age, is_about_marker=True)
 
     def _watched_folders(self) -> list[Path]:
         """Returns the watched folder, and with `recursive` its subfolders except `work`, `done`, `bad` and hidden ones.
@@ -354,7 +356,7 @@ def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Un
     """Why none of these sources reads a file; None when one of them will."""
     reasons = [source.unread_reason(folder, name) for source in sources]
     known = [reason for reason in reasons if reason is not None]
-    return None if len(known) < len(reasons) else next((item for item in known if "marker" in item.reason), known[0])
+    return None if len(known) < len(reasons) else next((item for item in known if item.is_about_marker), known[0])
 
 
 @asynccontextmanager
