@@ -334,7 +334,3 @@ class ResumeRequest(Action, total=False):
 
 class BackupRequest(Action):
     place: str
-
-
-class ForgetNodeRequest(Named, Action, total=False):
-    unheard: bool

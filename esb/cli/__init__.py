@@ -79,7 +79,7 @@ GROUPS: Final = {
         "page": ("features.page.commands", "Print a link that opens the web page"),
         "send": ("send", "Send a file to a route"),
         "now": ("operate", "Retry all waiting deliveries of a target now"),
-        "reclaim": ("operate", "Send deliveries again that the broker has lost"),
+        "reclaim": ("features.cluster.commands", "Send deliveries again that the broker has lost"),
         "pause": ("operate", "Pause a target or a route"),
         "resume": ("operate", "Resume a target or a route"),
         "drain": ("operate", "Close the sources and finish deliveries in progress"),

@@ -15,7 +15,7 @@ from esb.admin.api.merge_responses import (
 )
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, find_endpoint
-from esb.admin.operation.backup import BackedUp, back_up_workers, describe_backup, parse_folder
+from esb.admin.operation.backup import BackedUp, describe_backup, parse_folder
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
@@ -34,6 +34,7 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
 from esb.errors import StoreError, StoreLocked, Unauthorized
 from esb.features.cluster.nodes.member_list import Member, MemberList
+from esb.features.workers.backup import back_up_workers
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:

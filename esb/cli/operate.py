@@ -35,19 +35,6 @@ def print_due(response: Any) -> None:
         print_line(f"! nothing is sent: {response['halt']['why']}; {response['halt']['do']}")
 
 
-@click.command(epilog="Example: esb reclaim erp")
-@click.argument("target")
-@config_option
-@json_option
-def reclaim(target: str, file: Path | None, as_json: bool) -> None:
-    """Send all deliveries again that the broker had for a target, with the same IDs. Use it when the broker has lost
-    them. A target that recognizes duplicates ignores repeated deliveries; another one may process them twice."""
-    response = call_api(file, "POST", "/reclaim", {"target": target}, local=False)
-    due = counted(response["reclaimed"], "delivery is", "deliveries are")
-    print_response(response, as_json, lambda result: print_line(f"{due} due again"))
-    print_next(response)
-
-
 class ScopeChoice(click.Choice[str]):
     """The first argument of `pause` and `resume`. When it is missing, the error shows both commands for the name."""
 

@@ -22,6 +22,7 @@ from esb.admin.changes.applying import set_files_notice
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
+from esb.admin.store.backup import refuse_unfinished_restore
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
@@ -39,7 +40,6 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.errors import ConfigError, SecretMissing, StoreError
-from esb.features.workers.backup import refuse_unfinished_restore
 from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress

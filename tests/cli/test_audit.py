@@ -19,11 +19,11 @@ from support.releases import ARCHIVES_WITHOUT_CHAIN, unpack_stores
 from support.store_builders import accept, opened
 from support.waiting import block_until
 
+from esb.admin.changes.other_stores import chain_retired_stores
 from esb.cli import audit
 from esb.cli.audit import format_syslog
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.sqlite import migrations
-from esb.features.workers.other_stores import chain_retired_stores
 
 CONFIG = """
 esb = 1

@@ -68,7 +68,7 @@ FIXED_NAMES = {
     "esb/features/replay/handlers.py": {"not_kept"},
     "esb/admin/messages/message_view.py": {"table"},
     "esb/admin/messages/step_view.py": {"table"},
-    "esb/features/cluster/cluster_status.py": {"table"},
+    "esb/features/cluster/status.py": {"table"},
     "esb/admin/monitoring/status.py": {"table"},
     "esb/features/cluster/endpoints.py": {"heard", "table"},
     "esb/admin/operation/targets.py": {"said"},

@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
+from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
 from esb.admin.dry_run.impact import impact_on
@@ -47,7 +48,6 @@ from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change,
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
-from esb.features.workers.other_stores import import_history, import_holds
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 
 TESTED_MESSAGES: Final = 500

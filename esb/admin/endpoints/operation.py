@@ -14,7 +14,7 @@ from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH, release_sou
 from esb.admin.operation.sources import list_sources, reset_source
 from esb.admin.operation.targets import probe_target, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
-from esb.features.cluster.endpoints import forget_node, list_nodes, reclaim_deliveries
+from esb.features.cluster.endpoints import ForgetNodeRequest, forget_node, list_nodes, reclaim_deliveries
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(
@@ -146,7 +146,7 @@ OPERATION_ENDPOINTS: Final = (
         role="admin",
         about="Removes a node that will never come back",
         handler=forget_node,
-        request=requests.ForgetNodeRequest,
+        request=ForgetNodeRequest,
         ask="one",
     ),
 )

@@ -13,7 +13,7 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.format_notes import format_reason, format_title
-from esb.features.cluster.cluster_status import dead_node_problems
+from esb.features.cluster.status import dead_node_problems
 from esb.hooks import call_hook, esb_status
 
 MAX_FORMAT_PROBLEMS: Final = 10

@@ -21,11 +21,10 @@ from esb.config.model import Config, RouteSpec
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import list_recipients
 from esb.engine.bus import Bus
-from esb.engine.ingress.source_runner import SourceState
+from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.outbox import repairs
 from esb.engine.store.pause_table import read_pauses
-from esb.features.cluster.cluster_status import polling_nodes
 from esb.message.masking import mask
 
 
@@ -211,3 +210,11 @@ def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> Ta
     if error and lane is not None and lane.outcomes.outage.is_open:
         error += " (circuit open)"
     return {"retrying": count, "failing": "" if paused else error}
+
+
+def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
+    """This node's name when it runs a polling one of these sources, which only one node does at a time."""
+    if bus is None or not bus.cluster.membership.is_clustered:
+        return []
+    mine = any(state.is_local and runs_on_one_node(state.spec) for state in sources)
+    return [bus.cluster.membership.name_of(bus.store.node)] if mine else []

@@ -19,7 +19,7 @@ from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store import dead_letter_queries, route_figures
 from esb.config.sections.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
-from esb.features.cluster.cluster_status import NodeStatus, count_lost_queues, list_node_states
+from esb.features.cluster.status import NodeStatus, count_lost_queues, list_node_states
 from esb.hooks import call_hook, esb_status
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -12,10 +10,6 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import BackupRequest
 from esb.admin.serializers import WithNext
-from esb.clock import SystemClock
-from esb.features.workers.backup import back_up_all
-
-log = logging.getLogger("esb.admin")
 
 
 class BackedUp(WithNext):
@@ -42,12 +36,4 @@ async def back_up_store(control: ControlBus, request: BackupRequest) -> BackedUp
     folder = parse_folder(request)
     await control.access.copy_to(folder)
     await control.record_action(parse_action(request, "backup"), str(folder))
-    return describe_backup(folder)
-
-
-async def back_up_workers(data: Path, request: Mapping[str, Any]) -> BackedUp:
-    """Copies the stores of all workers under `data` as of one moment. Raises BadRequest, StoreError."""
-    folder = parse_folder(request)
-    await asyncio.to_thread(back_up_all, data, folder, SystemClock().now())
-    log.info("%s has backed up the stores of all workers to %s", request.get("actor") or "somebody", folder)
     return describe_backup(folder)

@@ -30,6 +30,8 @@ from esb.errors import BodyDamaged, StoreCorrupt, StoreError
 _BODIES = "SELECT file, sha256 FROM body WHERE file IS NOT NULL"
 _SHA256_BYTES = 32
 _PARTIAL_NAME = f"{DATABASE_NAME}.restored"
+STAGING_FOLDER = "restoring"
+"""The folder in `data` that a restore fills. It is removed once all stores are in their places."""
 
 
 class Restored(Struct, frozen=True):
@@ -174,3 +176,9 @@ def copy_bodies(rows: Path, bodies: Path, place: Path) -> None:
 def _fsync(file: Path) -> None:
     with file.open("rb") as opened:
         os.fsync(opened.fileno())
+
+
+def refuse_unfinished_restore(data: Path) -> None:
+    """Raises StoreError when a restore was interrupted: some of its stores may be missing."""
+    if (data / STAGING_FOLDER).exists():
+        raise StoreError(f"a restore into {data} was interrupted: move {data} aside, and restore again", code="S567")

@@ -1,4 +1,4 @@
-"""`esb nodes`: lists the nodes of the group and removes one."""
+"""`nodes reclaim`: list the nodes of the group, remove one, and send deliveries again that the broker has lost."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
+from esb.errors import counted
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb nodes")
@@ -50,4 +51,17 @@ def forget(
     request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
     response = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
+    print_next(response)
+
+
+@click.command(epilog="Example: esb reclaim erp")
+@click.argument("target")
+@config_option
+@json_option
+def reclaim(target: str, file: Path | None, as_json: bool) -> None:
+    """Send all deliveries again that the broker had for a target, with the same IDs. Use it when the broker has lost
+    them. A target that recognizes duplicates ignores repeated deliveries; another one may process them twice."""
+    response = call_api(file, "POST", "/reclaim", {"target": target}, local=False)
+    due = counted(response["reclaimed"], "delivery is", "deliveries are")
+    print_response(response, as_json, lambda result: print_line(f"{due} due again"))
     print_next(response)

@@ -1,15 +1,19 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
-from __future__ import annotations
-
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import TYPE_CHECKING, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
-from esb.admin.request_types import ForgetNodeRequest, NoParameters, TargetAction
+from esb.admin.request_types import (
+    Action,
+    Named,
+    NoParameters,
+    TargetAction,
+)
 from esb.admin.serializers import Forgotten, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
-from esb.features.cluster.cluster_status import find_membership, find_node
+from esb.features.cluster.status import find_membership, find_node
 
 if TYPE_CHECKING:
     from esb.features.cluster.nodes.member_list import Member
@@ -17,6 +21,10 @@ if TYPE_CHECKING:
 
 _BROKER_AWAY = "unknown: the broker is not available"
 _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
+
+
+class ForgetNodeRequest(Named, Action, total=False):
+    unheard: bool
 
 
 class NodeJson(TypedDict):
@@ -43,7 +51,7 @@ async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     return {"nodes": nodes, "next": "esb status"}
 
 
-def _peer_row(peers: Membership, item: Member) -> NodeJson:
+def _peer_row(peers: "Membership", item: "Member") -> NodeJson:
     state = peers.state_of(item)
     return {
         "id": item.id,
@@ -55,7 +63,7 @@ def _peer_row(peers: Membership, item: Member) -> NodeJson:
     }
 
 
-def _unknown_reason(peers: Membership) -> str:
+def _unknown_reason(peers: "Membership") -> str:
     """The reason why the state of a node is unknown."""
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import shutil
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from typing import Any
 
-from esb.admin.store.backup import Restored, copy_bodies, copy_rows, new_backup_folder, refuse_store, restore
+from esb.admin.operation.backup import BackedUp, describe_backup, parse_folder
+from esb.admin.store.backup import (
+    STAGING_FOLDER,
+    Restored,
+    copy_bodies,
+    copy_rows,
+    new_backup_folder,
+    refuse_store,
+    restore,
+)
+from esb.clock import SystemClock
 from esb.config.durable_write import fsync_folder
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import open_checks
@@ -18,9 +31,9 @@ from esb.errors import StoreError
 
 LOCK_TIMEOUT_S = 10.0
 """Seconds to wait for a worker that is writing to its store."""
-STAGING_FOLDER = "restoring"
-"""The folder in `data` that a restore fills. It is removed once all stores are in their places."""
 _CHECKPOINTS = "*.checkpoint"
+
+log = logging.getLogger("esb.admin")
 
 
 def back_up_all(data: Path, destination: Path, at: float) -> None:
@@ -104,12 +117,6 @@ def restore_all(backup: Path, data: Path, at: float) -> Restored:
     return Restored(copied, sum(item.bodies for item in restored), all(item.balanced for item in restored))
 
 
-def refuse_unfinished_restore(data: Path) -> None:
-    """Raises StoreError when a restore was interrupted: some of its stores may be missing."""
-    if (data / STAGING_FOLDER).exists():
-        raise StoreError(f"a restore into {data} was interrupted: move {data} aside, and restore again", code="S567")
-
-
 def _move_stores(staging: Path, data: Path) -> None:
     """Moves all stores to their places, one after the other, and removes the staging folder last."""
     shutil.rmtree(data / "leases", ignore_errors=True)
@@ -119,3 +126,11 @@ def _move_stores(staging: Path, data: Path) -> None:
     fsync_folder(data)
     shutil.rmtree(staging)
     fsync_folder(data)
+
+
+async def back_up_workers(data: Path, request: Mapping[str, Any]) -> BackedUp:
+    """Copies the stores of all workers under `data` as of one moment. Raises BadRequest, StoreError."""
+    folder = parse_folder(request)
+    await asyncio.to_thread(back_up_all, data, folder, SystemClock().now())
+    log.info("%s has backed up the stores of all workers to %s", request.get("actor") or "somebody", folder)
+    return describe_backup(folder)

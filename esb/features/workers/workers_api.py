@@ -38,7 +38,6 @@ from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
 from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
 from esb.admin.monitoring.status_gauges import problem_gauge
-from esb.admin.operation.backup import back_up_workers
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import BackupRequest
 from esb.clock import SystemClock
@@ -48,6 +47,7 @@ from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
 from esb.features.canary.promotion import CANNOT_PROMOTE, NoCanary
+from esb.features.workers.backup import back_up_workers
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.admin")

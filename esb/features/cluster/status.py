@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypedDict
 
 from esb.admin.api.merge_rules import (
@@ -10,7 +9,6 @@ from esb.admin.api.merge_rules import (
 )
 from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
-from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 
 if TYPE_CHECKING:
     from esb.features.cluster.nodes.group_node import GroupNode
@@ -66,14 +64,6 @@ def list_node_states(bus: Bus | None) -> list[NodeStatus]:
         }
         for item, state in states
     ]
-
-
-def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
-    """This node's name when it runs a polling one of these sources, which only one node does at a time."""
-    if bus is None or not bus.cluster.membership.is_clustered:
-        return []
-    mine = any(state.is_local and runs_on_one_node(state.spec) for state in sources)
-    return [bus.cluster.membership.name_of(bus.store.node)] if mine else []
 
 
 def count_lost_queues(bus: Bus | None) -> int:
