@@ -1,4 +1,4 @@
-"""Endpoints that operate sources, targets, topics, counters and nodes."""
+"""Endpoints that operate sources, targets and topics."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH, release_sou
 from esb.admin.operation.sources import list_sources, reset_source
 from esb.admin.operation.targets import probe_target, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
-from esb.features.cluster.endpoints import ForgetNodeRequest, forget_node, list_nodes, reclaim_deliveries
 
 OPERATION_ENDPOINTS: Final = (
     Endpoint(
@@ -84,13 +83,6 @@ OPERATION_ENDPOINTS: Final = (
     ),
     Endpoint(
         method="POST",
-        path="/reclaim",
-        about="Sends the deliveries again that the broker had for a target",
-        handler=reclaim_deliveries,
-        request=requests.TargetAction,
-    ),
-    Endpoint(
-        method="POST",
         path="/pause",
         about="Pauses a target or a route, with the reason",
         handler=pause,
@@ -131,22 +123,5 @@ OPERATION_ENDPOINTS: Final = (
         handler=drain_bus,
         request=requests.Action,
         ask="workers",
-    ),
-    Endpoint(
-        method="GET",
-        path="/nodes",
-        about="The nodes of the group",
-        handler=list_nodes,
-        scope=scopes.SEE_NODES,
-        ask="one",
-    ),
-    Endpoint(
-        method="POST",
-        path="/nodes/forget",
-        role="admin",
-        about="Removes a node that will never come back",
-        handler=forget_node,
-        request=ForgetNodeRequest,
-        ask="one",
     ),
 )

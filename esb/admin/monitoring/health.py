@@ -13,7 +13,6 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.format_notes import format_reason, format_title
-from esb.features.cluster.status import dead_node_problems
 from esb.hooks import call_hook, esb_status
 
 MAX_FORMAT_PROBLEMS: Final = 10
@@ -38,7 +37,12 @@ async def read_readiness(control: ControlBus, request: NoParameters) -> Readines
     """Whether everything in the configuration runs; "degraded" with the reasons when something does not. A dead
     node is reported too, but leaves this one ready."""
     problems = _component_problems(control)
-    return {"state": "degraded" if problems else "ready", "problems": [*problems, *dead_node_problems(control.bus)]}
+    return {"state": "degraded" if problems else "ready", "problems": [*problems, *_peer_problems(control)]}
+
+
+def _peer_problems(control: ControlBus) -> list[ProblemJson]:
+    bus = control.bus
+    return [] if bus is None else [problem for part in call_hook(esb_status) for problem in part.peer_faults(bus)]
 
 
 def _component_problems(control: ControlBus) -> list[ProblemJson]:
@@ -58,7 +62,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """The problems of the status."""
     return [
-        *(() if control.bus is None else [*_component_problems(control), *dead_node_problems(control.bus)]),
+        *(() if control.bus is None else [*_component_problems(control), *_peer_problems(control)]),
         *_login_problems(control),
         *_maintenance_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),

@@ -129,7 +129,6 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     repaired = await control.query(repairs.read_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
-    is_clustered = bus is not None and bus.cluster.membership.is_clustered
     return [
         {
             "name": name,
@@ -143,7 +142,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
             "states": dict(totals[name].closed) if name in totals else {},
             "paused": _pause_reason(spec, stored.pauses.get(("route", name)), sources.get(name, ())),
             "stopped": config.stopped_routes.get(name, ""),
-            "polled_by": polling_nodes(bus, sources.get(name, ())) if is_clustered else [],
+            "polled_by": _polling_nodes(bus, sources.get(name, ())),
             **activity[name],
             "to": list(recipients[name]),
             "repaired": repaired.get(name, {}),
@@ -212,7 +211,7 @@ def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> Ta
     return {"retrying": count, "failing": "" if paused else error}
 
 
-def polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
+def _polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:
     """This node's name when it runs a polling one of these sources, which only one node does at a time."""
     if bus is None or not bus.cluster.membership.is_clustered:
         return []

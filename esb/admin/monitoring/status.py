@@ -19,7 +19,6 @@ from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store import dead_letter_queries, route_figures
 from esb.config.sections.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
-from esb.features.cluster.status import NodeStatus, count_lost_queues, list_node_states
 from esb.hooks import call_hook, esb_status
 
 
@@ -122,6 +121,12 @@ class IncidentJson(TypedDict):
     unsent: list[str]
 
 
+class NodeStatus(TypedDict):
+    name: str
+    table: str
+    silent: bool
+
+
 class BusStatus(TypedDict):
     bus: str
     running: bool
@@ -162,8 +167,8 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "problems": await list_problems(control),
         "alerts": [],
         "totals_balance": await control.query(accounting.totals_balance),
-        "nodes": list_node_states(control.bus),
-        "queues_gone": count_lost_queues(control.bus),
+        "nodes": [],
+        "queues_gone": 0,
         "canary": None,
         "log_lines_lost": _count_lost_log_lines() if running else 0,
         "disk_free": shutil.disk_usage(control.config.data_folder).free,

@@ -40,6 +40,8 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Values for `BusStatus`, in the place of its empty ones."""
     faults: Callable[[Bus], Sequence[ProblemJson]] = lambda bus: ()
     """Problems of a running bus with which it is not ready."""
+    peer_faults: Callable[[Bus], Sequence[ProblemJson]] = lambda bus: ()
+    """Problems of other members. `/ready` lists them, and the bus stays ready."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_problems
     """Problems with which the bus stays ready."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names

@@ -6,12 +6,15 @@ keys, which remain from a time with one.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
@@ -37,3 +40,18 @@ def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
     from esb.features.cluster.nodes.group_node import GroupNode
 
     return ChangeSteps(after_swap=partial(bus.parts[GroupNode].apply_config, change.config))
+
+
+@hook
+def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.cluster.endpoints import NODE_ENDPOINTS
+
+    return NODE_ENDPOINTS
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.cluster.status import dead_node_problems, read_fields
+
+    return StatusPart(fields=read_fields, peer_faults=dead_node_problems)

@@ -1,9 +1,11 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import (
     Action,
@@ -108,3 +110,31 @@ async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Recl
     count = await node.sent_deliveries.reclaim([target], confirmed=True)
     await control.record_action(parse_action(request, "reclaim"), f"target {target}")
     return {"reclaimed": count, "next": f"esb waiting --target {target}"}
+
+
+NODE_ENDPOINTS: Final = (
+    Endpoint(
+        method="POST",
+        path="/reclaim",
+        about="Sends the deliveries again that the broker had for a target",
+        handler=reclaim_deliveries,
+        request=TargetAction,
+    ),
+    Endpoint(
+        method="GET",
+        path="/nodes",
+        about="The nodes of the group",
+        handler=list_nodes,
+        scope=scopes.SEE_NODES,
+        ask="one",
+    ),
+    Endpoint(
+        method="POST",
+        path="/nodes/forget",
+        role="admin",
+        about="Removes a node that will never come back",
+        handler=forget_node,
+        request=ForgetNodeRequest,
+        ask="one",
+    ),
+)

@@ -1,24 +1,17 @@
-"""The group's part of the status: silent nodes, the configuration of each node, and the polling node of a route."""
+"""The group's part of the status: silent nodes, the configuration of each node, and lost queues."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.status import NodeStatus
     from esb.features.cluster.nodes.group_node import GroupNode
     from esb.features.cluster.nodes.membership import Membership
-
-
-class NodeStatus(TypedDict):
-    name: Identity[str]
-    table: str
-    silent: bool
 
 
 def find_membership(bus: Bus | None) -> Membership | None:
@@ -39,7 +32,7 @@ def find_node(bus: Bus | None) -> GroupNode | None:
     return bus.parts[GroupNode]
 
 
-def dead_node_problems(bus: Bus | None) -> list[ProblemJson]:
+def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     """Other nodes that are silent and were not stopped, as problems. All nodes use the same words, so that merged
     responses have one problem."""
     if (peers := find_membership(bus)) is None:
@@ -49,7 +42,7 @@ def dead_node_problems(bus: Bus | None) -> list[ProblemJson]:
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
 
 
-def list_node_states(bus: Bus | None) -> list[NodeStatus]:
+def _list_node_states(bus: Bus | None) -> list[NodeStatus]:
     """Each node with the configuration that it runs ("" when it is not up) and whether it is silent; empty for a bus
     without a group."""
     if (peers := find_membership(bus)) is None:
@@ -66,6 +59,7 @@ def list_node_states(bus: Bus | None) -> list[NodeStatus]:
     ]
 
 
-def count_lost_queues(bus: Bus | None) -> int:
-    """Queues that have disappeared from the broker since this start. Each was created again."""
-    return 0 if (node := find_node(bus)) is None else node.broker.lost_queue_count
+async def read_fields(control: ControlBus) -> dict[str, object]:
+    """The nodes, and the number of queues that have disappeared from the broker since this start."""
+    node = find_node(control.bus)
+    return {"nodes": _list_node_states(control.bus), "queues_gone": 0 if node is None else node.broker.lost_queue_count}
