@@ -13,15 +13,16 @@ import click
 import msgspec
 
 from esb.admin.store.backup import Restored
+from esb.admin.store.backup import restore as restore_store
+from esb.cli.cli_part import require_workers
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
-from esb.engine.store.sqlite.locations import check_bus_keys, read_worker_count
+from esb.engine.store.sqlite.locations import check_bus_keys, find_stores, read_worker_count
 from esb.errors import StoreError
-from esb.features.workers.backup import restore_all
 
 _NAME: Final = re.compile(r"esb-\d{4}-\d\d-\d\dT\d{6}Z")
 
@@ -75,7 +76,7 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     config, _ = load_config(file)
     try:
         check_bus_keys(place, config.data_folder)
-        restored = restore_all(place, config.data_folder, SystemClock().now())
+        restored = _restore_stores(place, config.data_folder, SystemClock().now())
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
     count = read_worker_count(config.data_folder)
@@ -87,6 +88,14 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     }
     print_response(response, as_json, lambda result: _print_restored(restored, config.data_folder))
     print_next(response)
+
+
+def _restore_stores(place: Path, data: Path, now: float) -> Restored:
+    if set(find_stores(place)) - {0} or (data / "workers").exists():
+        return require_workers().restore(place, data, now)
+    restored = restore_store(place, data, now)
+    shutil.rmtree(data / "leases", ignore_errors=True)  # the checkpoints are newer than the restored store
+    return restored
 
 
 def _print_restored(restored: Restored, data: Path) -> None:

@@ -2,18 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 from msgspec import Struct
 
+from esb.cli.output import CommandError
 from esb.hooks import call_hook, esb_cli
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import BusStatus
+    from esb.admin.operation.backup import BackedUp
+    from esb.admin.store.backup import Restored
     from esb.config.model import Config
+    from esb.engine.cluster import Workers
+    from esb.engine.routing.component_services import BusServices
+
+Finding = dict[str, str]
+
+
+class WorkerCommands(Struct, frozen=True, kw_only=True):
+    """The work of `esb run`, `esb backup` and `esb restore` for a bus with workers. Each raises StoreError."""
+
+    supervise: Callable[[Config, int, Sequence[str]], int]
+    """Runs so many workers with these arguments, and returns the exit code."""
+    make_group: Callable[[int, int, Path], Workers]
+    """Takes the number of this worker, the number of all, and the data folder."""
+    adapt_config: Callable[[Config, int, int], Config]
+    back_up: Callable[[Path, Mapping[str, object]], Awaitable[BackedUp]]
+    restore: Callable[[Path, Path, float], Restored]
+
+
+class DoctorChecks(Struct, frozen=True, kw_only=True):
+    """Further findings of `esb doctor`."""
+
+    always: Callable[[Config], Sequence[Finding]]
+    while_running: Callable[[Config], Sequence[Finding]] = lambda config: ()
+    """May ask the bus, and raise the errors of that request."""
+    plain_remotes: Callable[[Config, BusServices], Sequence[str]] = lambda config, services: ()
+    """The settings with which other machines are called without TLS."""
 
 
 async def _announce_nothing(config: Config) -> None:
@@ -31,6 +60,22 @@ class CliPart(Struct, frozen=True, kw_only=True):
     """Logs further lines after `esb run` has said that the bus runs."""
     render_status: Callable[[Path | None, BusStatus], str] | None = None
     """Makes the HTML of `esb status --html` from the configuration file and the status."""
+    doctor: Callable[[], DoctorChecks] | None = None
+    workers: Callable[[], WorkerCommands] | None = None
+    other_nodes: Callable[[Path], Sequence[str]] = lambda data_folder: ()
+    """The nodes that a stopped bus has known, and whose stores are elsewhere."""
+
+
+def list_doctor_checks() -> list[DoctorChecks]:
+    return [part.doctor() for part in call_hook(esb_cli) if part.doctor is not None]
+
+
+def require_workers() -> WorkerCommands:
+    """Raises CommandError without that feature: one store alone would leave the messages of the others behind."""
+    for part in call_hook(esb_cli):
+        if part.workers is not None:
+            return part.workers()
+    raise CommandError("this bus needs the feature workers, which this installation lacks", 2)
 
 
 def add_verbs(group: click.Group) -> None:

@@ -15,23 +15,19 @@ from typing import Any
 import click
 
 from esb.admin.monitoring.incidents import component_name, describe_members
+from esb.cli.cli_part import Finding, list_doctor_checks
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.safety_checklist import RULES, find_gaps
-from esb.clock import SystemClock
 from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.config.rules import find_rules
-from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import find_stores, read_worker_count
+from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
 from esb.errors import ConfigError, EsbError, SecretMissing
-from esb.features.cluster.rabbitmq.connect import Server, check_host
-from esb.features.cluster.rabbitmq.server_settings import parse_server
-from esb.features.workers.retired_stores import count_contents, find_orphan_stores
 from esb.plugin.registry import Registry
 
 WAL_BUG_FIXED = (3, 51, 3)
@@ -53,31 +49,33 @@ def doctor(file: Path | None, as_json: bool) -> None:
         Path() if config is None else config.data_folder if config.data_folder.exists() else config.folder
     )
     if config is not None:
-        findings += [*_check_rules(config), *_check_stores(config), *_check_broker(config), *_check_bus(config)]
+        findings += [*_check_rules(config), *_check_stores(config)]
+        findings += [item for checks in list_doctor_checks() for item in checks.always(config)]
+        findings += _check_bus(config)
     checklist = [] if loaded is None else _check_safety(*loaded)
     print_response({"findings": findings, "checklist": checklist}, as_json, _print_findings)
     if any(item["state"] == "bad" for item in findings):
         raise CommandError("esb doctor has found problems", 1)
 
 
-def _check_config(file: Path | None) -> tuple[list[dict[str, str]], tuple[Config, Registry] | None]:
+def _check_config(file: Path | None) -> tuple[list[Finding], tuple[Config, Registry] | None]:
     """Findings about the configuration, and the configuration itself. When the one on disk is invalid, that is the last
     one that ran, if there is one."""
     try:
         find_config(file, os.environ)
     except ConfigError as error:
-        return [_finding("configuration", False, str(error), warn=file is None)], None
+        return [make_finding("configuration", False, str(error), warn=file is None)], None
     try:
         return [], load_config(file)
     except CommandError as failed:
-        findings = [_finding("configuration", False, line) for line in failed.message.splitlines()]
+        findings = [make_finding("configuration", False, line) for line in failed.message.splitlines()]
         return findings, load_last_good(file)
 
 
-def _check_rules(config: Config) -> list[dict[str, str]]:
+def _check_rules(config: Config) -> list[Finding]:
     """Errors and breaches of the rules: they stop the next change."""
     return [
-        _finding(rules.file_name, False, str(error))
+        make_finding(rules.file_name, False, str(error))
         for rules in find_rules(config)
         for error in rules.check(config, time.time()).errors
     ]
@@ -89,38 +87,38 @@ def _print_findings(response: Any) -> None:
     print_table(rows, ["state", "check", "result"])
 
 
-def _finding(subject: str, good: bool, text: str, *, warn: bool = False) -> dict[str, str]:
+def make_finding(subject: str, good: bool, text: str, *, warn: bool = False) -> Finding:
     return {"what": subject, "state": "good" if good else "warning" if warn else "bad", "said": text}
 
 
-def _check_safety(config: Config, registry: Registry) -> list[dict[str, str]]:
+def _check_safety(config: Config, registry: Registry) -> list[Finding]:
     unchecked = "not checked: no port is open to other machines; behind a proxy, check it yourself"
     return [
-        _finding(name, True, unchecked)
+        make_finding(name, True, unchecked)
         if gaps is None
-        else _finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
+        else make_finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
         for name, gaps in find_gaps(config, registry).items()
     ]
 
 
-def _check_machine(folder: Path) -> list[dict[str, str]]:
+def _check_machine(folder: Path) -> list[Finding]:
     free = shutil.disk_usage(folder).free
     kind = file_system(folder)
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     version = sqlite3.sqlite_version
     year = time.gmtime().tm_year
     return [
-        _finding("disk", free > 1_000_000_000, f"{free // 1_000_000} MB free at {folder}", warn=free > 200_000_000),
-        _finding(
+        make_finding("disk", free > 1_000_000_000, f"{free // 1_000_000} MB free at {folder}", warn=free > 200_000_000),
+        make_finding(
             "file system",
             not NETWORK_FILE_SYSTEMS.fullmatch(kind),
             f"{kind or 'unknown'} (the store needs a local file system)",
         ),
-        _finding("open files", files >= 1024, f"limit {files}; esb needs 1024 (ulimit -n)", warn=True),
-        _finding(
+        make_finding("open files", files >= 1024, f"limit {files}; esb needs 1024 (ulimit -n)", warn=True),
+        make_finding(
             "clock", 2025 <= year < 2100, "plausible" if 2025 <= year < 2100 else (f"the year is {year}: set the clock")
         ),
-        _finding(
+        make_finding(
             "SQLite",
             sqlite3.sqlite_version_info >= WAL_BUG_FIXED,
             f"{version}: do not open {DATABASE_NAME} with other programs while esb runs (bug in SQLite before 3.51.3)"
@@ -131,111 +129,72 @@ def _check_machine(folder: Path) -> list[dict[str, str]]:
     ]
 
 
-def _check_stores(config: Config) -> list[dict[str, str]]:
+def _check_stores(config: Config) -> list[Finding]:
     """Findings about the store of the bus and the stores of its workers."""
     folders = find_stores(config.data_folder)
     if not folders:
-        return [_finding("store", True, "not there yet: the first start creates it")]
-    findings = [
+        return [make_finding("store", True, "not there yet: the first start creates it")]
+    return [
         item
         for number, folder in folders.items()
         for item in _check_store(folder, f" of worker {number}" if number else "")
     ]
-    return findings + (_check_retired_stores(config.data_folder) if set(folders) - {0} else [])
 
 
-def _check_retired_stores(data: Path) -> list[dict[str, str]]:
-    """Findings about the content of stores whose workers no longer exist."""
-    findings = []
-    for folder in find_orphan_stores(data, read_worker_count(data)).values():
-        try:
-            text = f"this store has no worker; its deliveries are finished first: {count_contents(folder, time.time())}"
-        except EsbError as error:
-            text = str(error)
-        findings.append(_finding(str(folder), True, text))
-    return findings
-
-
-def _check_store(folder: Path, whose: str) -> list[dict[str, str]]:
+def _check_store(folder: Path, whose: str) -> list[Finding]:
     try:
         with open_reader(folder) as reader:
             result = reader.query(lambda db: db.execute("PRAGMA quick_check(1)").fetchone()[0])
             account = reader.query(check_accounting_now)
     except EsbError as error:
-        return [_finding(f"store{whose}", False, str(error))]
+        return [make_finding(f"store{whose}", False, str(error))]
     text = "balanced" if account.balanced else "; ".join(account.differences)
     return [
-        _finding(f"store{whose}", result == "ok", f"quick_check: {result}"),
-        _finding(f"accounting{whose}", account.balanced, text),
+        make_finding(f"store{whose}", result == "ok", f"quick_check: {result}"),
+        make_finding(f"accounting{whose}", account.balanced, text),
     ]
 
 
-def _check_broker(config: Config) -> list[dict[str, str]]:
-    """Connects to every host of the broker and logs in."""
-    if config.bus.broker == "embedded":
-        return []
-    try:
-        server = parse_server(config.bus, BusServices(config, Registry(components={}), SystemClock()), config.folder)
-    except (SecretMissing, ConfigError) as error:
-        return [_finding("broker", False, str(error))]
-    return asyncio.run(_check_broker_hosts(server))
-
-
-async def _check_broker_hosts(server: Server) -> list[dict[str, str]]:
-    errors = await asyncio.gather(*(check_host(server, number) for number in range(len(server.hosts))))
-    return [
-        _finding(f"broker {host}:{port}", not trouble, trouble or "reachable, login accepted")
-        for (host, port), trouble in zip(server.hosts, errors, strict=True)
-    ]
-
-
-def _check_bus(config: Config) -> list[dict[str, str]]:
+def _check_bus(config: Config) -> list[Finding]:
     from esb.cli.client import NoResponse, call_http
 
     try:
         ready = asyncio.run(call_http(config, "GET", "/ready", {}))
-        nodes = asyncio.run(call_http(config, "GET", "/nodes", {}))["nodes"]
+        added = [item for checks in list_doctor_checks() for item in checks.while_running(config)]
     except SecretMissing as error:
-        return [_finding("admin key", False, f"{error.code} {error}: without it the bus accepts no requests")]
+        return [make_finding("admin key", False, f"{error.code} {error}: without it the bus accepts no requests")]
     except (NoResponse, EsbError) as error:
-        return [_finding("bus", False, str(error))]
+        return [make_finding("bus", False, str(error))]
     except OSError:
-        stopped = [_finding(f"route.{name}", False, f"stopped: {why}") for name, why in config.stopped_routes.items()]
-        return [_finding("bus", False, "not running: esb run", warn=True), *stopped, *_check_ports(config)]
+        stopped = [
+            make_finding(f"route.{name}", False, f"stopped: {why}") for name, why in config.stopped_routes.items()
+        ]
+        return [make_finding("bus", False, "not running: esb run", warn=True), *stopped, *_check_ports(config)]
     findings = [_problem_finding(item) for item in ready["problems"]]
-    findings += [_check_node(item, nodes[0]["table"]) for item in nodes[1:]]
+    findings += added
     findings += [
         _check_target(config, name) for name, spec in config.targets.items() if spec.component.probe is not None
     ]
-    return merge_findings(findings) or [_finding("bus", True, "ready")]
+    return merge_findings(findings) or [make_finding("bus", True, "ready")]
 
 
-def _problem_finding(problem: Any) -> dict[str, str]:
+def _problem_finding(problem: Any) -> Finding:
     members = describe_members(problem)
     text = f"{problem['reason']} ({members})" if members else problem["reason"]
-    return _finding(component_name(problem["component"]), False, text)
+    return make_finding(component_name(problem["component"]), False, text)
 
 
-def merge_findings(findings: list[dict[str, str]]) -> list[dict[str, str]]:
+def merge_findings(findings: list[Finding]) -> list[Finding]:
     """Joins the problems of a target with the result of its probe. A target that has a problem is bad."""
     probes = {item["what"].replace(" ", ".", 1): item for item in findings if item["what"].startswith("target ")}
     others = [item for item in findings if not item["what"].startswith("target ")]
     for item in others:
         if (probe := probes.get(item["what"])) is not None:
-            probes[item["what"]] = _finding(probe["what"], False, f"{item['said']}; {probe['said']}")
+            probes[item["what"]] = make_finding(probe["what"], False, f"{item['said']}; {probe['said']}")
     return [*(item for item in others if item["what"] not in probes), *probes.values()]
 
 
-def _check_node(item: Any, config_hash: str) -> dict[str, str]:
-    """The state of another node, as the local one knows it."""
-    differs = item["state"] == "up" and item["table"] != config_hash
-    text = (
-        item["why"] or f"{item['state']}{', with another configuration' if differs else ''}; last seen {item['heard']}"
-    )
-    return _finding(f"node {item['name']}", item["state"] == "up" and not differs, text, warn=item["state"] != "silent")
-
-
-def _check_ports(config: Config) -> list[dict[str, str]]:
+def _check_ports(config: Config) -> list[Finding]:
     """Whether the listeners of a stopped bus find their ports free."""
     used = {
         source.option("listener") for route in config.routes.values() for source in route.sources if route.off is None
@@ -250,17 +209,17 @@ def _check_ports(config: Config) -> list[dict[str, str]]:
             try:
                 probe.bind((host.strip("[]"), int(port)))
             except OSError as error:
-                findings.append(_finding(f"listener {name}", False, f"{bind}: {error.strerror}; see ss -ltnp"))
+                findings.append(make_finding(f"listener {name}", False, f"{bind}: {error.strerror}; see ss -ltnp"))
             else:
-                findings.append(_finding(f"listener {name}", True, f"{bind} is free"))
+                findings.append(make_finding(f"listener {name}", True, f"{bind} is free"))
     return findings
 
 
-def _check_target(config: Config, name: str) -> dict[str, str]:
+def _check_target(config: Config, name: str) -> Finding:
     from esb.cli.client import call_http
 
     try:
         response = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
     except (OSError, EsbError) as error:
-        return _finding(f"target {name}", False, str(error))
-    return _finding(f"target {name}", response["ok"] is not False, str(response["said"]))
+        return make_finding(f"target {name}", False, str(error))
+    return make_finding(f"target {name}", response["ok"] is not False, str(response["said"]))

@@ -22,19 +22,18 @@ from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import log_offline
 from esb.admin.store_access import open_read_access, writable_access
+from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
-from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
 from esb.errors import StoreError, StoreLocked, Unauthorized
-from esb.features.cluster.nodes.member_list import Member, MemberList
-from esb.features.workers.backup import back_up_workers
+from esb.hooks import call_hook, esb_cli
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -43,7 +42,7 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
     if not folders:
         raise ConnectionError(f"the bus has never run here: there is no store in {config.data_folder}")
     if path == "/backup" and len(folders) > 1:
-        backed_up = await back_up_workers(config.data_folder, request)
+        backed_up = await require_workers().back_up(config.data_folder, request)
         record_offline(config, "backup", backed_up["backup"], request.get("reason", ""))
         return backed_up
     stores = [replace(config, bus=replace(config.bus, data=str(data.absolute()))) for data in folders.values()]
@@ -92,22 +91,8 @@ async def _seek_source(config: Config, stores: Sequence[Config], request: Mappin
 
 
 def read_other_nodes(data: Path) -> list[str]:
-    """The names of the other nodes in the group, as this node knew them last; empty for a bus without a group. Workers
-    of this machine are not included, because their stores are read too."""
-    known: list[Member] = []
-    own_stores: set[str] = set()
-    for folder in find_stores(data).values():
-        with open_reader(folder) as reader:
-            own_stores.add(reader.node())
-            record_bytes = reader.query(handed_over.read_members)
-        if record_bytes is not None:
-            member_list = MemberList(Member("", ""))
-            member_list.load(record_bytes)
-            known += member_list.members.values()
-    id_file = data / "workers" / "id"  # a restored folder has none
-    own_machines = {item.machine_id for item in known if item.id in own_stores}
-    own_machines.add(id_file.read_text() if id_file.exists() else "")
-    return sorted({item.name for item in known if not (item.machine_id and item.machine_id in own_machines)})
+    """The names of the nodes that are missing in the response of a stopped bus."""
+    return [name for part in call_hook(esb_cli) for name in part.other_nodes(data)]
 
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:

@@ -9,8 +9,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial, reduce
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
 from esb.admin.store.backup import refuse_unfinished_restore
+from esb.cli.cli_part import require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
@@ -31,16 +32,14 @@ from esb.cli.terminal import print_line, print_text
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.rules import check_rules, find_rules
-from esb.config.store_key import store_cipher
 from esb.config.tools.describe import describe_inputs
 from esb.engine import free_memory, gc_tuning
 from esb.engine.bus import Bus, open_bus
+from esb.engine.cluster import Workers
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import check_path_length, find_stores, worker_folder
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
+from esb.engine.store.sqlite.locations import check_path_length, find_stores
 from esb.errors import ConfigError, SecretMissing, StoreError
-from esb.features.workers.worker_group import WorkerGroup
 from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
@@ -55,9 +54,6 @@ SWITCH_INTERVAL_S = 0.0001
 
 OPEN_WAIT_S, OPEN_POLL_S = 5.0, 0.02
 """The longest wait for the sources before the bus says that it runs, and the pause between two checks."""
-
-WORKER_END_GRACE_S = 5.0
-"""Seconds beyond `drain` that workers get to end after their supervisor has died."""
 
 
 @click.command(epilog="Example: esb run -f routes.toml; esb run --workers 4")
@@ -97,56 +93,51 @@ def run(
     if broker is not None:
         changes.append(partial(_with_broker, _check_broker(broker)))
     configure_logging("json" if as_json else config.bus.log, config.bus.name)
-    with_workers = worker is None and (workers > 1 or any(number > 0 for number in find_stores(config.data_folder)))
-    try:
-        refuse_unfinished_restore(config.data_folder)
-        if with_workers:
-            cipher = store_cipher(config)
-            for folder in find_stores(config.data_folder).values():
-                check_store_keys(folder / DATABASE_NAME, cipher)
-        if with_workers or (worker is None and config.bus.admin in ("", LOCAL_ADMIN)):
-            check_path_length(worker_folder(config.data_folder, workers) if with_workers else config.data_folder)
-    except StoreError as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
-    except SecretMissing as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
     group = None
     if worker is not None:
-        from esb.features.workers.supervisor import worker_config
-
-        number, count = (int(part) for part in worker.split("/"))
-        group = WorkerGroup(number, count, config.data_folder)
-        changes.append(partial(worker_config, number=number, count=count))
+        commands, (number, count) = require_workers(), map(int, worker.split("/"))
+        group = commands.make_group(number, count, config.data_folder)
+        changes.append(lambda loaded: commands.adapt_config(loaded, number, count))
 
     def adapt_config(loaded: Config) -> Config:
         """The configuration as this process runs it."""
         return reduce(lambda changed, change: change(changed), changes, loaded)
 
-    config = adapt_config(config)
-    if with_workers:
-        from esb.features.workers.supervisor import Supervisor
+    with _as_command_errors():
+        refuse_unfinished_restore(config.data_folder)
+        config = adapt_config(config)
+        if group is None and (workers > 1 or set(find_stores(config.data_folder)) - {0}):
+            words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
+            raise SystemExit(require_workers().supervise(config, workers, words))
+        if group is None and config.bus.admin in ("", LOCAL_ADMIN):
+            check_path_length(config.data_folder)
+        raise SystemExit(_run_loop(config, _run_bus(config, registry, group, adapt_config, notice)))
 
-        _wait_for_stores(config)
-        words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
-        raise SystemExit(asyncio.run(Supervisor(config, workers, words).run()))
+
+def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
     import uvloop
 
     # The store's thread needs the interpreter lock a few times for each commit: the usual 5 ms would delay it.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    with (
+        enforce_egress(config.bus.egress, overrides=True),
+        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+    ):
+        code = runner.run(main)
+        _close_or_exit(runner, code)
+    return code
+
+
+@contextmanager
+def _as_command_errors() -> Iterator[None]:
     try:
-        with (
-            enforce_egress(config.bus.egress, overrides=True),
-            asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
-        ):
-            code = runner.run(_run_bus(config, registry, group, adapt_config, notice))
-            _close_or_exit(runner, code)
+        yield
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
     except SecretMissing as error:
         raise CommandError(f"{error.code} {error}", 2) from error
-    raise SystemExit(code)
 
 
 def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
@@ -163,22 +154,6 @@ def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
         runner.close()
     finally:
         timer.cancel()
-
-
-def _wait_for_stores(config: Config) -> None:
-    """Returns when no other bus uses these stores. Workers whose supervisor has died end within `drain`; after that the
-    start fails, before any worker is started."""
-    until = time.monotonic() + float(config.bus.drain) + WORKER_END_GRACE_S
-    for folder in {config.data_folder, *find_stores(config.data_folder).values()}:
-        while True:
-            try:
-                with lock_folder(folder):
-                    break
-            except StoreError as error:
-                if time.monotonic() > until:
-                    raise CommandError(f"{error.code} {error}", 3) from error
-                log.warning("%s: waiting until it ends", error)
-                time.sleep(2)
 
 
 def _worker_arguments(file: Path, use_last_good: bool, broker: str | None, as_json: bool) -> list[str]:
@@ -280,7 +255,7 @@ def _load_wanted_last_good(file: Path | None, use_last_good: bool) -> tuple[Conf
 
 
 async def _run_bus(
-    config: Config, registry: Registry, group: WorkerGroup | None, adapt_config: Callable[[Config], Config], notice: str
+    config: Config, registry: Registry, group: Workers | None, adapt_config: Callable[[Config], Config], notice: str
 ) -> int:
     """Runs the bus until it is stopped, and gives the exit code."""
     metrics = Metrics()

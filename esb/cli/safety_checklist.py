@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from esb.cli.cli_part import list_doctor_checks
 from esb.clock import SystemClock
 from esb.config.lint.remotes import remotes_of
 from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TargetSpec, TlsOptions
@@ -18,7 +19,6 @@ from esb.engine.store.encryption.key_records import NO_KEY, read_keys
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
-from esb.features.cluster.rabbitmq.server_settings import parse_server
 from esb.network.addresses import is_loopback
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
 from esb.network.tls import Tls
@@ -120,13 +120,8 @@ def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
     for spec in _adapters(config):
         if any(not (item.is_encrypted or is_loopback(item.host)) for item in remotes_of(spec, services.context)):
             yield ".".join(map(str, spec.place[:2]))
-    if config.bus.broker.startswith("amqp://"):
-        try:
-            hosts = [host for host, _ in parse_server(config.bus, services, config.folder).hosts]
-        except EsbError:
-            hosts = [""]  # the check of the broker says why
-        if not all(map(is_loopback, hosts)):
-            yield "[bus] broker"
+    for checks in list_doctor_checks():
+        yield from checks.plain_remotes(config, services)
 
 
 def _configuration_files(config: Config) -> Iterator[Path]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook
@@ -15,6 +16,7 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.cli.cli_part import CliPart, DoctorChecks
     from esb.engine.bus import Bus
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
@@ -55,3 +57,22 @@ def esb_status() -> StatusPart:
     from esb.features.cluster.status import dead_node_problems, read_fields
 
     return StatusPart(fields=read_fields, peer_faults=dead_node_problems)
+
+
+@hook
+def esb_cli() -> CliPart:
+    from esb.cli.cli_part import CliPart
+
+    return CliPart(doctor=_load_checks, other_nodes=_read_other_nodes)
+
+
+def _load_checks() -> DoctorChecks:
+    from esb.features.cluster.doctor import CHECKS
+
+    return CHECKS
+
+
+def _read_other_nodes(data: Path) -> list[str]:
+    from esb.features.cluster.nodes.member_list import read_other_nodes
+
+    return read_other_nodes(data)

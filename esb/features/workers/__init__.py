@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.cli.cli_part import CliPart, DoctorChecks, WorkerCommands
     from esb.engine.bus import Bus
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
 
-NEEDS = ("cluster",)
+NEEDS = ("cluster", "canary")
 
 
 @hook
@@ -44,3 +45,22 @@ def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
     from esb.features.workers.worker import apply_config
 
     return ChangeSteps(after_swap=partial(apply_config, bus, change.config))
+
+
+@hook
+def esb_cli() -> CliPart:
+    from esb.cli.cli_part import CliPart
+
+    return CliPart(doctor=_load_checks, workers=_load_commands)
+
+
+def _load_checks() -> DoctorChecks:
+    from esb.features.workers.commands import CHECKS
+
+    return CHECKS
+
+
+def _load_commands() -> WorkerCommands:
+    from esb.features.workers.commands import WORKER_COMMANDS
+
+    return WORKER_COMMANDS

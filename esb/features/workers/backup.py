@@ -91,22 +91,18 @@ def _copy_checkpoints(data: Path, destination: Path) -> None:
 
 
 def restore_all(backup: Path, data: Path, at: float) -> Restored:
-    """Restores a backup of one store or of several workers, as `restore` does. Raises the same errors."""
+    """Restores a backup of several workers, as `restore` does. Raises the same errors."""
     folders = find_stores(backup)
     if (data / "workers").exists():
         raise StoreError(f"{data} has stores of workers already: move {data} aside first", code="S561")
-    if not set(folders) - {0}:
-        restored = [restore(backup, data, at)]
-        shutil.rmtree(data / "leases", ignore_errors=True)  # the checkpoints are newer than the restored store
-    else:
-        with open_checks.lock_folder(data), disk_errors(data):
-            refuse_store(data)
-            staging = data / STAGING_FOLDER
-            shutil.rmtree(staging, ignore_errors=True)
-            restored = [restore(folder, staging / folder.relative_to(backup), at) for folder in folders.values()]
-            save_worker_count(staging, read_worker_count(backup))
-            _copy_checkpoints(backup, staging)
-            _move_stores(staging, data)
+    with open_checks.lock_folder(data), disk_errors(data):
+        refuse_store(data)
+        staging = data / STAGING_FOLDER
+        shutil.rmtree(staging, ignore_errors=True)
+        restored = [restore(folder, staging / folder.relative_to(backup), at) for folder in folders.values()]
+        save_worker_count(staging, read_worker_count(backup))
+        _copy_checkpoints(backup, staging)
+        _move_stores(staging, data)
     copies = [item.copied for item in restored]
     copied = CopyMark(
         copies[0].taken,

@@ -24,10 +24,10 @@ from esb.engine.store.sqlite.locations import save_worker_count, worker_folder
 from esb.engine.tasks import watched_tasks
 from esb.errors import StoreError
 from esb.features.canary.promotion import PROMOTION_CHECK_S
-from esb.features.page.commands import announce_page
 from esb.features.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
 from esb.features.workers.worker_group import WorkerGroup
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
+from esb.hooks import call_hook, esb_cli
 
 log = logging.getLogger("esb")
 
@@ -130,7 +130,8 @@ class Supervisor:
             await asyncio.to_thread(save_last_good, self._config)
             log.info("bus %s is running with %d workers, admin API at %s", self._config.bus.name, self._count, address)
             log.info("sources: %s", describe_inputs(self._config))
-            await announce_page(self._config)
+            for part in call_hook(esb_cli):
+                await part.announce(self._config)
             log.info("next: esb status")
             tasks = await stack.enter_async_context(watched_tasks())
             if self._config.bus.reload == "watch":

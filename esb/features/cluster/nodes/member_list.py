@@ -1,6 +1,6 @@
 """The members of a group as one node knows them: their states, and the actions that apply to all of them.
 
-This module has no clock and does no I/O: the time is passed in, and `membership.py` sends and stores.
+`MemberList` has no clock and does no I/O: the time is passed in, and `membership.py` sends and stores.
 """
 
 from __future__ import annotations
@@ -17,6 +17,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.engine.peers import Notice, read_node_name
+from esb.engine.store.outbox import handed_over
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
 from esb.features.cluster.rabbitmq.control_messages import News
 
 SILENT_AFTER_S = 16.0
@@ -198,3 +201,22 @@ def _machine_id(folder: Path) -> str:
             os.link(new, path)
         new.unlink()
     return path.read_text()
+
+
+def read_other_nodes(data: Path) -> list[str]:
+    """The names of the other nodes in the group, as this node knew them last; empty for a bus without a group. Workers
+    of this machine are not included, because their stores are read too."""
+    known: list[Member] = []
+    own_stores: set[str] = set()
+    for folder in find_stores(data).values():
+        with open_reader(folder) as reader:
+            own_stores.add(reader.node())
+            record_bytes = reader.query(handed_over.read_members)
+        if record_bytes is not None:
+            member_list = MemberList(Member("", ""))
+            member_list.load(record_bytes)
+            known += member_list.members.values()
+    id_file = data / "workers" / "id"  # a restored folder has none
+    own_machines = {item.machine_id for item in known if item.id in own_stores}
+    own_machines.add(id_file.read_text() if id_file.exists() else "")
+    return sorted({item.name for item in known if not (item.machine_id and item.machine_id in own_machines)})

@@ -1,0 +1,67 @@
+"""The checks of `esb doctor` for the broker and the other nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from esb.cli.cli_part import DoctorChecks, Finding
+from esb.cli.client import call_http
+from esb.cli.doctor import make_finding
+from esb.clock import SystemClock
+from esb.config.model import Config
+from esb.engine.routing.component_services import BusServices
+from esb.errors import ConfigError, EsbError, SecretMissing
+from esb.features.cluster.endpoints import NodeJson
+from esb.features.cluster.rabbitmq.connect import Server, check_host
+from esb.features.cluster.rabbitmq.server_settings import parse_server
+from esb.network.addresses import is_loopback
+from esb.plugin.registry import Registry
+
+
+def _check_broker(config: Config) -> list[Finding]:
+    """Connects to every host of the broker and logs in."""
+    if config.bus.broker == "embedded":
+        return []
+    try:
+        server = parse_server(config.bus, BusServices(config, Registry(components={}), SystemClock()), config.folder)
+    except (SecretMissing, ConfigError) as error:
+        return [make_finding("broker", False, str(error))]
+    return asyncio.run(_check_broker_hosts(server))
+
+
+async def _check_broker_hosts(server: Server) -> list[Finding]:
+    errors = await asyncio.gather(*(check_host(server, number) for number in range(len(server.hosts))))
+    return [
+        make_finding(f"broker {host}:{port}", not trouble, trouble or "reachable, login accepted")
+        for (host, port), trouble in zip(server.hosts, errors, strict=True)
+    ]
+
+
+def _check_nodes(config: Config) -> list[Finding]:
+    nodes: list[NodeJson] = asyncio.run(call_http(config, "GET", "/nodes", {}))["nodes"]
+    return [_check_node(item, nodes[0]["table"]) for item in nodes[1:]]
+
+
+def _check_node(item: NodeJson, config_hash: str) -> Finding:
+    """The state of another node, as the local one knows it."""
+    differs = item["state"] == "up" and item["table"] != config_hash
+    text = (
+        item["why"] or f"{item['state']}{', with another configuration' if differs else ''}; last seen {item['heard']}"
+    )
+    return make_finding(
+        f"node {item['name']}", item["state"] == "up" and not differs, text, warn=item["state"] != "silent"
+    )
+
+
+def _find_plain_broker(config: Config, services: BusServices) -> list[str]:
+    if not config.bus.broker.startswith("amqp://"):
+        return []
+    try:
+        hosts = [host for host, _ in parse_server(config.bus, services, config.folder).hosts]
+    except EsbError:
+        hosts = [""]  # the check of the broker says why
+    return [] if all(map(is_loopback, hosts)) else ["[bus] broker"]
+
+
+CHECKS: Final = DoctorChecks(always=_check_broker, while_running=_check_nodes, plain_remotes=_find_plain_broker)

@@ -1,0 +1,76 @@
+"""The share of the workers in `esb run`, `esb backup`, `esb restore` and `esb doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from esb.cli.cli_part import DoctorChecks, Finding, WorkerCommands
+from esb.cli.doctor import make_finding
+from esb.config.model import Config
+from esb.config.store_key import store_cipher
+from esb.engine.store.sqlite.locations import check_path_length, find_stores, read_worker_count, worker_folder
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
+from esb.errors import EsbError, StoreError
+from esb.features.workers.backup import back_up_workers, restore_all
+from esb.features.workers.retired_stores import count_contents, find_orphan_stores
+from esb.features.workers.supervisor import Supervisor, worker_config
+from esb.features.workers.worker_group import WorkerGroup
+
+log = logging.getLogger("esb")
+
+WORKER_END_GRACE_S = 5.0
+"""Seconds beyond `drain` that workers get to end after their supervisor has died."""
+
+
+def _supervise(config: Config, count: int, words: Sequence[str]) -> int:
+    cipher = store_cipher(config)
+    for folder in find_stores(config.data_folder).values():
+        check_store_keys(folder / DATABASE_NAME, cipher)
+    check_path_length(worker_folder(config.data_folder, count))
+    _wait_for_stores(config)
+    return asyncio.run(Supervisor(config, count, words).run())
+
+
+def _wait_for_stores(config: Config) -> None:
+    """Returns when no other bus uses these stores. Workers whose supervisor has died end within `drain`; after that the
+    start fails, before any worker is started."""
+    until = time.monotonic() + float(config.bus.drain) + WORKER_END_GRACE_S
+    for folder in {config.data_folder, *find_stores(config.data_folder).values()}:
+        while True:
+            try:
+                with lock_folder(folder):
+                    break
+            except StoreError as error:
+                if time.monotonic() > until:
+                    raise
+                log.warning("%s: waiting until it ends", error)
+                time.sleep(2)
+
+
+def _check_retired_stores(config: Config) -> list[Finding]:
+    """Findings about the content of stores whose workers no longer exist."""
+    data = config.data_folder
+    if not set(find_stores(data)) - {0}:
+        return []
+    findings = []
+    for folder in find_orphan_stores(data, read_worker_count(data)).values():
+        try:
+            text = f"this store has no worker; its deliveries are finished first: {count_contents(folder, time.time())}"
+        except EsbError as error:
+            text = str(error)
+        findings.append(make_finding(str(folder), True, text))
+    return findings
+
+
+CHECKS: Final = DoctorChecks(always=_check_retired_stores)
+WORKER_COMMANDS: Final = WorkerCommands(
+    supervise=_supervise,
+    make_group=WorkerGroup,
+    adapt_config=worker_config,
+    back_up=back_up_workers,
+    restore=restore_all,
+)
