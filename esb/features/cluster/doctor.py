@@ -13,8 +13,7 @@ from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.features.cluster.endpoints import NodeJson
-from esb.features.cluster.rabbitmq.connect import Server, check_host
-from esb.features.cluster.rabbitmq.server_settings import parse_server
+from esb.features.cluster.rabbitmq.connect import Server, check_host, parse_server
 from esb.network.addresses import is_loopback
 from esb.plugin.registry import Registry
 

@@ -7,12 +7,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
-from esb.admin.request_types import (
-    Action,
-    Named,
-    NoParameters,
-    TargetAction,
-)
+from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
 from esb.features.cluster.status import find_membership, find_node

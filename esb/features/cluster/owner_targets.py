@@ -15,10 +15,7 @@ from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.sender import Sender
 from esb.engine.slots import Setup
 from esb.engine.staged.store.aggregates import GroupKey
-from esb.engine.staged.store.key_owners import (
-    KEY_OWNER_PREFIX,
-    is_owner_target,
-)
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, is_owner_target
 from esb.plugin.interfaces import Component, Context
 
 PARTITION_COUNT = 8

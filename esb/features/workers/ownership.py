@@ -6,9 +6,7 @@ from __future__ import annotations
 import hashlib
 
 from esb.config.model import Config
-from esb.features.cluster.route_groups import (
-    group_routes,
-)
+from esb.features.cluster.route_groups import group_routes
 from esb.plugin.interfaces import Incoming
 
 
@@ -31,7 +29,7 @@ class Ownership:
     resource form a group, and each group has one owner. Other messages are distributed by their idempotency key.
     Messages without a key that their source may read again are distributed by their source message id, so that the same
     worker recognises the repeat. Messages with a position stay where they are read, and a repeat is looked up in the
-    other stores (`other_positions.py`).
+    other stores (`RepeatFinder`).
     """
 
     def __init__(self, config: Config, count: int) -> None:

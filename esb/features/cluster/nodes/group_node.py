@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections.abc import Collection, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -31,19 +32,17 @@ from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
 from esb.features.cluster.nodes.leases import Leases, NodePlacement
-from esb.features.cluster.nodes.lost_frames import LostFrames
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.nodes.publisher import Publisher
-from esb.features.cluster.nodes.queue_drain import QueueDrain
 from esb.features.cluster.nodes.receipts import Receipts
-from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.nodes.sent_deliveries import LostFrames, SentDeliveries
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
+from esb.features.cluster.rabbitmq.connect import parse_server
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
-from esb.features.cluster.rabbitmq.server_settings import parse_server
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES, DeliveryReceipt
 from esb.features.cluster.route_groups import group_routes
@@ -55,6 +54,61 @@ PREFETCH_FRAMES = 16
 """Frames of receipts that are received before the first is acknowledged."""
 STOP_TIMEOUT_S = 2.0
 """Seconds to wait for the last confirms of the broker when the bus stops."""
+
+
+class QueueDrain:
+    """Drains the queues that no lane uses: their deliveries return to the outbox, and are sent again or parked. The
+    queues stay at the broker, because another node may still run the earlier configuration.
+
+    `queues` are the queues of this node with their targets. `make_consumer` returns a consumer for queues of a target.
+    `forget_queue` is called with a queue that has no delivery of this node any more.
+    """
+
+    def __init__(
+        self,
+        queues: dict[str, str],
+        sent_deliveries: SentDeliveries,
+        make_consumer: Callable[[str, Sequence[str]], DeliveryConsumer],
+        forget_queue: Callable[[str], None],
+    ) -> None:
+        self._queues = queues
+        self._sent_deliveries = sent_deliveries
+        self._make_consumer = make_consumer
+        self._forget_queue = forget_queue
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._consumers: list[DeliveryConsumer] = []
+
+    def attach(self, consumer: DeliveryConsumer) -> None:
+        """Marks the queues of a consumer as used by a lane, until `detach`."""
+        self._consumers.append(consumer)
+
+    async def detach(self, consumer: DeliveryConsumer) -> None:
+        """Drains the queues of an ended lane that no other lane uses. Returns when they have no delivery of this
+        node."""
+        self._consumers.remove(consumer)
+        await asyncio.gather(*(self.drain(consumer.target, queue) for queue in consumer.queues))
+
+    async def drain(self, target: str, queue: str) -> None:
+        """Returns when a queue has no delivery of this node, or when a lane uses it."""
+
+        async def is_needed() -> bool:
+            return not self.is_used(queue) and await self._sent_deliveries.has_in_queue(target, queue)
+
+        async with self._locks[queue]:
+            if await is_needed():
+                await self._make_consumer(target, [queue]).drain(is_needed)
+            if queue in self._queues and not self.is_used(queue):
+                del self._queues[queue]
+                self._forget_queue(queue)
+
+    async def wait_until_free(self, queue: str) -> None:
+        """Returns when a queue is not being drained any more."""
+        async with self._locks[queue]:
+            pass
+
+    def is_used(self, queue: str) -> bool:
+        """Whether a lane uses the queue."""
+        return any(queue in consumer.queues for consumer in self._consumers)
 
 
 def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:

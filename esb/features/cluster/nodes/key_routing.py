@@ -17,24 +17,22 @@ from msgspec.structs import replace
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
-from esb.engine.staged.store.key_owners import (
-    KEY_OWNER_PREFIX,
-    forwarded_id,
-)
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
+from esb.engine.store.outbox.rows import Draft, add_messages, pack
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.stages import Stage
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
-from esb.features.cluster.owner_targets import (
-    LOCK_POLL_S,
-    order_key,
-)
+from esb.features.cluster.owner_targets import LOCK_POLL_S, order_key
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
-from esb.features.cluster.store import key_owner_messages
 from esb.plugin.interfaces import Receipt
 from esb.plugin.remote_steps import Answer
+
+_ANSWER = "INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)"
+_KNOWN = "SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"
 
 if TYPE_CHECKING:
     from esb.features.cluster.nodes.key_partitions import KeyPartitions
@@ -42,6 +40,25 @@ if TYPE_CHECKING:
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""
 _MESSAGE_VALUE = "message"
+
+
+def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[int, Mapping[str, Answer]]) -> bool:
+    """Stores a message with the answers that its steps have had, unless it is here already. False when the stored one
+    has another body."""
+    stored = transaction.db.execute(_KNOWN, (new.uid,)).fetchone()
+    if stored is not None:
+        return stored[0] in (None, new.body.sha256)
+    chunk = Draft(None, None)
+    add_messages(chunk, [new], transaction.numbers, transaction.now)
+    row = chunk.messages[0][0]
+    transaction.insert([chunk])
+    stored = [
+        (row, step, target, item.about, pack(item))
+        for step, step_answers in answers.items()
+        for target, item in step_answers.items()
+    ]
+    transaction.db.executemany(_ANSWER, stored)
+    return True
 
 
 class ForwardedState(Struct, frozen=True, kw_only=True):
@@ -167,5 +184,5 @@ class KeyOwnerSender:
             trace=sent.trace,
             config_hash=planner.route.config_hash,
         )
-        if not await store.write(lambda transaction: key_owner_messages.accept_message(transaction, new, sent.answers)):
+        if not await store.write(lambda transaction: accept_message(transaction, new, sent.answers)):
             raise NeedsAttention("conflict: an earlier message has the same idempotency key and another body")

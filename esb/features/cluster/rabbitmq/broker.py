@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import re
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any
@@ -24,7 +25,9 @@ from aio_pika.abc import AbstractChannel, AbstractConnection
 from esb.engine.peers import Disconnected
 from esb.errors import StoreError, describe
 from esb.features.cluster.rabbitmq.connect import (
+    CONNECT_TIMEOUT_S,
     CONNECTION_ERRORS,
+    ReopenedChannel,
     Server,
     is_blocked,
     is_cancelled,
@@ -42,9 +45,10 @@ from esb.features.cluster.rabbitmq.interfaces import (
     Rejected,
     Unconfirmed,
 )
-from esb.features.cluster.rabbitmq.permanent_locks import PermanentLocks
 from esb.features.cluster.rabbitmq.queues import DeclaredQueues
 from esb.features.cluster.rabbitmq.topology import Topology
+
+_HOLDER = re.compile(r"but current is (?:the value )?'([^']*)'")
 
 log = logging.getLogger("esb.cluster")
 
@@ -63,6 +67,53 @@ START_TIMEOUT_S = 5.0
 DUPLICATE_TIMEOUT_S = 45.0
 """Seconds after which a node that never connected gives up because another process runs a copy of its store. The broker
 may treat a lost connection of this node as open for most of this time."""
+
+
+class PermanentLocks:
+    """The first node that acquires such a lock holds it permanently, even while that node is away.
+
+    A lock is an exchange that nobody publishes to. The first declaration creates it with the name of the holder among
+    its arguments. The broker refuses every declaration with another holder and names the first one in the error. The
+    holder is written as a queue name of the group, since a login may be restricted to those. `connection_count` counts
+    the connections: a holder that was read on an earlier one may be outdated.
+    """
+
+    def __init__(self) -> None:
+        self.connection_count = 0
+        self._channel = ReopenedChannel()
+
+    def on_connected(self, connection: AbstractConnection) -> None:
+        """Takes over a new connection."""
+        self._channel = ReopenedChannel(connection)
+        self.connection_count += 1
+
+    async def is_held(self, name: str) -> bool:
+        """Whether any node holds the lock."""
+        try:
+            with naming_closure():
+                await (await self._channel.get()).declare_exchange(name, passive=True, timeout=CONNECT_TIMEOUT_S)
+        except aiormq.exceptions.ChannelNotFoundEntity:
+            return False
+        return True
+
+    async def acquire(self, name: str, holder: str) -> str:
+        """Returns the holder of the lock, which is `holder` when the lock was free. Raises one of CONNECTION_ERRORS,
+        TimeoutError."""
+        try:
+            with naming_closure():
+                await (await self._channel.get()).declare_exchange(
+                    name,
+                    aio_pika.ExchangeType.DIRECT,
+                    durable=True,
+                    arguments={"alternate-exchange": holder},
+                    timeout=CONNECT_TIMEOUT_S,
+                )
+        except aiormq.exceptions.ChannelPreconditionFailed as error:
+            match = _HOLDER.search(str(error))
+            if match is None:
+                raise ConnectionError(f"the broker does not name the owner of {name}: {error}") from error
+            return match[1]
+        return holder
 
 
 class DuplicateNode(ConnectionError):

@@ -9,10 +9,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
-from esb.engine.store.outbox.handed_over import (
-    KEY_OWNED,
-    KEY_PENDING,
-)
+from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.stages import Stage

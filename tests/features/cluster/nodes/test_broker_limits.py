@@ -20,8 +20,8 @@ from esb.config.model import BusSettings
 from esb.features.cluster.nodes import leases
 from esb.features.cluster.rabbitmq import broker as broker_module
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
+from esb.features.cluster.rabbitmq.connect import parse_server
 from esb.features.cluster.rabbitmq.queues import DeclaredQueues
-from esb.features.cluster.rabbitmq.server_settings import parse_server
 from esb.testing.harness import Double
 
 MAX_MESSAGE_BYTES = 16 << 20

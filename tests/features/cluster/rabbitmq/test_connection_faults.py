@@ -57,7 +57,7 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the heartbeat of the address can notice it: the other limits do not end within a test."""
-    for limit in ("server_settings.HEARTBEAT_S", "broker.CONFIRM_TIMEOUT_S", "queues.CONNECT_TIMEOUT_S"):
+    for limit in ("connect.HEARTBEAT_S", "broker.CONFIRM_TIMEOUT_S", "queues.CONNECT_TIMEOUT_S"):
         monkeypatch.setattr(f"esb.features.cluster.rabbitmq.{limit}", 3600)
     proxy = Proxy(broker.port)
     async with proxy.serving(), node(tmp_path, f"{proxy.url}?heartbeat=1", PLAIN, group()) as one:
