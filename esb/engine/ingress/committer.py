@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import cast
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.engine.ingress.forwarding import KnownOutcome
@@ -18,7 +20,7 @@ from esb.engine.store.outbox import unsaved_counts
 from esb.engine.store.outbox.idempotency import behind_refused
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, Stored
 from esb.engine.store.sqlite.body_file import StoredBody
-from esb.errors import Closing, Conflict, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError
+from esb.errors import Closing, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError
 from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
 
 _OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
@@ -34,6 +36,30 @@ def refuse_rest(results: Sequence[Accepted | Exception], count: int) -> list[Acc
     last = results[-1]
     error = last if isinstance(last, Refusal | StoreError) else behind_refused()
     return [*results, *[error] * (count - len(results))]
+
+
+def _notify_stored(message: Incoming) -> None:
+    """Tells the source that its message is safe."""
+    if message.on_stored is not None:
+        message.on_stored()
+
+
+class _Batch(Struct, frozen=True):
+    """Messages that are being committed together."""
+
+    messages: Sequence[Incoming]
+    prepared: list[Prepared]
+    """The plan of each message, or its latest error."""
+    started: float
+    keeps_order: bool
+    queued: deque[tuple[Acceptance, asyncio.Future[Stored]]] = field(default_factory=deque)
+    """The commits that the store has for the next messages."""
+
+    def abandon_queued(self) -> None:
+        """Stops waiting for the queued commits. They go on, and asyncio does not log their errors."""
+        for _, commit in self.queued:
+            commit.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self.queued.clear()
 
 
 class Committer:
@@ -57,10 +83,9 @@ class Committer:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
             stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
-            if message.on_stored is not None:
-                message.on_stored()
+            _notify_stored(message)
             return self._result(message, acceptance, stored, started, None)
-        waiting = self._reply_waiter.commit(acceptance, message.on_stored)
+        waiting = self._reply_waiter.commit(acceptance, partial(_notify_stored, message))
         stored, reply = await self._stages.stage("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)
 
@@ -68,19 +93,13 @@ class Committer:
         self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float
     ) -> Sequence[Accepted | Exception]:
         """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
-        if must_keep_order(messages):
-            return await self._commit_in_order(messages, list(prepared), started)
-        if self.fit_one_commit(messages, prepared):
-            return await self.commit_together(messages, cast(Sequence[Acceptance], prepared), started)
+        keeps_order = must_keep_order(messages)
+        if keeps_order or self.fit_one_commit(messages, prepared):
+            return await self.commit_batch(messages, prepared, started, keeps_order=keeps_order)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
-        prepared = await asyncio.gather(
-            *(self._write_bodies(*pair) for pair in zip(messages, prepared, strict=True)), return_exceptions=True
-        )
-        results = await asyncio.gather(
-            *(self._commit_or_quarantine(*pair, started) for pair in zip(messages, prepared, strict=True)),
-            return_exceptions=True,
-        )
-        return [self._count_refusal(result) for result in results]
+        prepared = await asyncio.gather(*map(self._write_bodies, messages, prepared), return_exceptions=True)
+        # Each has a task, so that none waits for the reply or the worker of another one.
+        return await asyncio.gather(*map(partial(self._commit_alone, started=started), messages, prepared))
 
     def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
@@ -94,29 +113,96 @@ class Committer:
                 return False
         return True
 
-    async def commit_together(
-        self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
+    async def commit_batch(
+        self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float, *, keeps_order: bool
     ) -> list[Accepted | Exception]:
-        """Commits messages without a task for each."""
-        commits = self._store.enqueue_all(prepared)
+        """Commits messages together, and handles one that fails by itself. With `keeps_order` it stops at the first
+        one that is neither stored nor rejected, and refuses the rest. Without, the messages must fit one commit."""
+        batch = _Batch(messages, list(prepared), started, keeps_order)
         results: list[Accepted | Exception] = []
         try:
-            for message, acceptance, commit in zip(messages, prepared, commits, strict=True):
-                try:
+            for at, message in enumerate(messages):
+                if not batch.queued:
+                    await self._enqueue(batch, at)
+                if batch.queued:
+                    acceptance, commit = batch.queued.popleft()
                     try:
                         stored = await commit
-                        if message.on_stored is not None:
-                            message.on_stored()
-                        results.append(self._result(message, acceptance, stored, started, None))
-                    except (Conflict, MessageError) as error:
-                        results.append(await self._commit_or_quarantine(message, error, started))
-                except Exception as error:
-                    results.append(self._count_refusal(error))
+                    except Exception as error:
+                        self._note_failure(batch, at, acceptance, error)
+                    else:
+                        results.append(self._batch_result(batch, at, acceptance, stored))
+                        continue
+                results.append(result := await self._commit_alone(message, batch.prepared[at], started))
+                is_rejected = isinstance(result, MessageError) and self._context.may_reject(message)
+                if keeps_order and isinstance(result, Exception) and not is_rejected:
+                    return self._refuse_rest(batch, results)
         finally:
-            for commit in commits[len(results) :]:
-                # the caller no longer waits
-                commit.add_done_callback(lambda done: done.cancelled() or done.exception())
+            batch.abandon_queued()
         return results
+
+    async def _enqueue(self, batch: _Batch, first: int) -> None:
+        """Queues the commits of the messages from `first` up to the next error; none where senders wait for a reply."""
+        if not batch.keeps_order:
+            run = cast(list[Acceptance], batch.prepared)
+            batch.queued.extend(zip(run, self._store.enqueue_all(run), strict=True))
+        elif self._reply_waiter is None:
+            run = await self._make_ready(batch, first)
+            commits = self._store.enqueue_in_order(run)
+            batch.queued.extend(zip(run, commits, strict=True))
+            if self._stages.are_separate:
+                stages = map(partial(self._stages.stage, "commit"), batch.messages[first:], commits)
+                await asyncio.gather(*stages, return_exceptions=True)
+
+    async def _make_ready(self, batch: _Batch, first: int) -> list[Acceptance]:
+        """The acceptances from `first` up to the next error, with their large bodies in files."""
+        run: list[Acceptance] = []
+        for at in range(first, len(batch.messages)):
+            item = batch.prepared[at]
+            try:
+                if isinstance(item, MessageError) and not self._context.may_reject(batch.messages[at]):
+                    item = await self._preparer.prepare_quarantined(batch.messages[at], item, batch.started)
+                elif not isinstance(item, Acceptance):
+                    break
+                elif has_large_bodies(item.message):
+                    written = await self._store.body_rows.write_large(item.message)
+                    item = batch.prepared[at] = replace(item, message=written)
+            except Exception as error:
+                batch.prepared[at] = error
+                break
+            run.append(item)
+        return run
+
+    def _batch_result(self, batch: _Batch, at: int, acceptance: Acceptance, stored: Stored) -> Accepted | Exception:
+        """The result of a message of a batch that is on disk."""
+        if stored.duplicate and not stored.is_own_message:
+            self._store.bodies.remove(body_files(acceptance.message))
+        try:
+            _notify_stored(batch.messages[at])
+            if batch.prepared[at] is not acceptance:  # it is quarantined for its error
+                return Accepted(id=stored.uid, duplicate=stored.duplicate)
+            return self._result(batch.messages[at], acceptance, stored, batch.started, None)
+        except Exception as error:
+            if batch.keeps_order:
+                raise  # the messages behind it are stored, so they cannot be refused
+            return self._count_refusal(error)
+
+    def _note_failure(self, batch: _Batch, at: int, acceptance: Acceptance, error: Exception) -> None:
+        """Replaces a message by the error of its commit. Where order is kept, the store refuses those behind it."""
+        batch.prepared[at] = error
+        if batch.keeps_order:
+            if not isinstance(error, EsbError):
+                raise error
+            batch.abandon_queued()
+            if not isinstance(error, OutcomeUnknown):
+                self._store.bodies.remove(body_files(acceptance.message))
+
+    def _refuse_rest(self, batch: _Batch, results: list[Accepted | Exception]) -> list[Accepted | Exception]:
+        """Refuses the messages without a result. Their files are removed, unless they may be stored after all."""
+        if not isinstance(results[-1], OutcomeUnknown):
+            unstored = [item.message for item in batch.prepared[len(results) :] if isinstance(item, Acceptance)]
+            self._store.bodies.remove([file for message in unstored for file in body_files(message)])
+        return [*results, *map(self._count_refusal, refuse_rest(results, len(batch.messages))[len(results) :])]
 
     async def count_delivered(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
@@ -131,8 +217,7 @@ class Committer:
         results: list[Accepted | Exception] = []
         seconds = self._context.clock.now() - started
         for message, item in zip(messages, prepared, strict=True):
-            if message.on_stored is not None:
-                message.on_stored()
+            _notify_stored(message)
             self._context.counters.accepted(self._route, seconds)
             results.append(Accepted(id=item.message.uid, planned=_DONE, version=item.version))
         return results
@@ -145,20 +230,23 @@ class Committer:
             return prepared
         return replace(prepared, message=await self._store.body_rows.write_large(prepared.message))
 
+    async def _commit_alone(self, message: Incoming, prepared: Prepared, started: float) -> Accepted | Exception:
+        """Commits one message of a batch by itself. Returns its error instead of raising it."""
+        try:
+            return await self._commit_or_quarantine(message, prepared, started)
+        except Exception as error:
+            return self._count_refusal(error)
+
     async def _commit_or_quarantine(self, message: Incoming, prepared: Prepared, started: float) -> Accepted:
         try:
             if isinstance(prepared, BaseException):
                 raise prepared
             return await self.commit(message, prepared, started)
-        except (Conflict, MessageError) as error:
+        except MessageError as error:
             if self._context.may_reject(message):
                 raise
-            return await self._quarantine(message, error, started)
-
-    async def _quarantine(self, incoming: Incoming, error: EsbError, now: float) -> Accepted:
-        stored = await self._store.accept(await self._preparer.prepare_quarantined(incoming, error, now))
-        if incoming.on_stored is not None:
-            incoming.on_stored()
+            stored = await self._store.accept(await self._preparer.prepare_quarantined(message, error, started))
+        _notify_stored(message)
         return Accepted(id=stored.uid, duplicate=stored.duplicate)
 
     def _result(
@@ -186,107 +274,16 @@ class Committer:
             return _OPEN
         return KnownOutcome(PlanResult(state=stored.state, reason=message.reason))
 
-    def _count_refusal(self, result: Accepted | BaseException) -> Accepted | Exception:
+    def _count_refusal(self, result: Accepted | Exception) -> Accepted | Exception:
         if isinstance(result, EsbError):
             self._context.counters.refused(self._route, result.code)
-        if isinstance(result, BaseException) and not isinstance(result, Exception):
-            raise result
         return result
-
-    # Batches that keep their order
-
-    async def _commit_in_order(
-        self, messages: Sequence[Incoming], prepared: list[Prepared], started: float
-    ) -> list[Accepted | Exception]:
-        """Commits messages up to the first one that is neither stored nor rejected, and refuses the rest."""
-        results: list[Accepted | Exception] = []
-        while len(results) < len(messages):
-            if await self._commit_run(messages, prepared, results, started):
-                break
-            at = len(results)
-            try:
-                results.append(await self._commit_or_quarantine(messages[at], prepared[at], started))
-            except Exception as error:
-                results.append(error)
-                if not (isinstance(error, MessageError) and self._context.may_reject(messages[at])):
-                    break
-        if not isinstance(results[-1], OutcomeUnknown):
-            unstored = [item.message for item in prepared[len(results) :] if isinstance(item, Acceptance)]
-            self._store.bodies.remove([file for message in unstored for file in body_files(message)])
-        return list(map(self._count_refusal, refuse_rest(results, len(messages))))
-
-    async def _commit_run(
-        self,
-        messages: Sequence[Incoming],
-        prepared: list[Prepared],
-        results: list[Accepted | Exception],
-        started: float,
-    ) -> bool:
-        """Commits the messages that have no result yet, in one commit, and adds their results. False: it has stopped at
-        a message, whose error, if it has one, is in `prepared`."""
-        if self._reply_waiter is not None:
-            return False
-        first = len(results)
-        run, quarantined = await self._make_ready(messages, prepared, first, started)
-        commits = self._store.enqueue_in_order(run)
-        if self._stages.are_separate:
-            stages = (self._stages.stage("commit", *pair) for pair in zip(messages[first:], commits, strict=False))
-            await asyncio.gather(*stages, return_exceptions=True)
-        try:
-            for at, (acceptance, commit) in enumerate(zip(run, commits, strict=True), first):
-                try:
-                    stored = await commit
-                except EsbError as error:
-                    prepared[at] = error
-                    if not isinstance(error, OutcomeUnknown):
-                        self._store.bodies.remove(body_files(acceptance.message))
-                    break
-                results.append(self._to_accepted(messages[at], acceptance, stored, started, at in quarantined))
-        finally:
-            for commit in commits[len(results) - first :]:
-                commit.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return len(results) == len(messages)
-
-    async def _make_ready(
-        self, messages: Sequence[Incoming], prepared: list[Prepared], first: int, now: float
-    ) -> tuple[list[Acceptance], set[int]]:
-        """The acceptances from `first` up to the next error, with their large bodies in files, and the indexes of the
-        invalid messages among them, which are quarantined."""
-        run: list[Acceptance] = []
-        quarantined: set[int] = set()
-        for at in range(first, len(messages)):
-            item = prepared[at]
-            try:
-                if isinstance(item, MessageError) and not self._context.may_reject(messages[at]):
-                    item = await self._preparer.prepare_quarantined(messages[at], item, now)
-                    quarantined.add(at)
-                elif not isinstance(item, Acceptance):
-                    break
-                elif has_large_bodies(item.message):
-                    item = prepared[at] = replace(item, message=await self._store.body_rows.write_large(item.message))
-            except Exception as error:
-                prepared[at] = error
-                break
-            run.append(item)
-        return run, quarantined
-
-    def _to_accepted(
-        self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float, is_quarantined: bool
-    ) -> Accepted:
-        if stored.duplicate and not stored.is_own_message:
-            self._store.bodies.remove(body_files(acceptance.message))
-        if message.on_stored is not None:
-            message.on_stored()
-        if is_quarantined:
-            return Accepted(id=stored.uid, duplicate=stored.duplicate)
-        return self._result(message, acceptance, stored, started, None)
 
     # Other workers
 
     def count_repeat(self, message: Incoming, uid: str) -> Accepted:
         """The result of a message that another worker has stored."""
-        if message.on_stored is not None:
-            message.on_stored()
+        _notify_stored(message)
         self._context.counters.duplicate(self._route)
         return Accepted(id=uid, duplicate=True)
 
@@ -300,8 +297,8 @@ class Committer:
             )
         results = await self._context.forwarding.forward(worker, self._route, self._name, messages)
         for message, result in zip(messages, results, strict=True):
-            if message.on_stored is not None and isinstance(result, Accepted):
-                message.on_stored()
+            if isinstance(result, Accepted):
+                _notify_stored(message)
         return results
 
     async def forward_one(self, worker: int, message: Incoming) -> Accepted:

@@ -39,7 +39,7 @@ class ReplyWaiter:
         self._pending_replies = pending_replies
         self._reply = reply
 
-    async def commit(self, acceptance: Acceptance, on_stored: Callable[[], None] | None) -> tuple[Stored, Reply]:
+    async def commit(self, acceptance: Acceptance, on_stored: Callable[[], None]) -> tuple[Stored, Reply]:
         """Commits the message and returns the reply for its sender: the stored one of a duplicate, or the outcome of
         the deliveries; 202 when the time is over first. `on_stored` is called between the commit and the wait.
 
@@ -48,8 +48,7 @@ class ReplyWaiter:
         uid = acceptance.message.uid
         with self._pending_replies.expect(uid) as future:
             stored = await self._store.accept(self._limit_awaited(acceptance))
-            if on_stored is not None:
-                on_stored()
+            on_stored()
             if stored.answer is not None:
                 return stored, decode_reply(stored.answer)
             if stored.is_own_message:

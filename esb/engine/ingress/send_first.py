@@ -50,7 +50,7 @@ class FirstSender:
             to_save = [replace(prepared[at], message=chunk.to_save(at, prepared[at].message)) for at in places]
             delivered = list(compress(messages, is_delivered)), list(compress(prepared, is_delivered))
             commits = asyncio.gather(
-                self._committer.commit_together([messages[at] for at in places], to_save, started),
+                self._committer.commit_batch([messages[at] for at in places], to_save, started, keeps_order=False),
                 self._committer.count_delivered(*delivered, started),
             )
             saved, counted = map(iter, await chunk.commit(commits))
