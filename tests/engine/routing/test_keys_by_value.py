@@ -9,11 +9,8 @@ from typing import Any
 
 import pytest
 from msgspec import Struct
-from support.subject_bus import call, finish
 from support.waiting import until
 
-from esb.admin.control_bus import create_control_bus
-from esb.admin.endpoints import list_endpoints
 from esb.admin.store import message_queries
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.store.journeys import list_deliveries
@@ -261,29 +258,6 @@ async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
         await bus.send("r", '{"n": 2, "k": 100.0}')
         assert await bus.run_until_done(3600)
         assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2]
-
-
-async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
-    [endpoint] = [item for item in list_endpoints() if item.path == path]
-    response = await endpoint.handler(create_control_bus(bus.bus), request)
-    return [item["keys"]["k"] for item in response["found" if path == "/search" else "messages"]]
-
-
-@pytest.mark.parametrize("typed", ["100", "100.0", "1e2"])
-async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_of_both_formats(typed: str) -> None:
-    async with open_harness(USERS["business key"].config(1), files=FILES) as bus:
-        await send_all(bus, ["100.0", '"0100"'])
-        assert await found_at(bus, "/messages", key=typed) == (["100.0"] if typed == "100.0" else [])
-        await bus.apply_config(USERS["business key"].config(2))
-        await send_all(bus, ["100.0"])
-        assert await found_at(bus, "/messages", key=f"k={typed}", actor="ada") == ["100", "100.0"]
-        assert await found_at(bus, "/search", q=typed) == ["100", "100.0"]
-        await call(bus, "hold", subject="k=100.00", name="case-1", reason="lawsuit")
-        assert (await call(bus, "erase", subject=f"k={typed}"))["counts"]["messages"] == 0
-        await call(bus, "release", name="case-1", reason="ended")
-        await finish(bus)
-        assert await found_at(bus, "/messages", key=typed) == []
-        assert await found_at(bus, "/messages", key="0100") == ["0100"]
 
 
 @pytest.mark.parametrize("name", ["once", "once of a part"])

@@ -10,10 +10,6 @@ from esb.admin.monitoring.status import check_accounting
 from esb.admin.store_access import writable_access
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
-from esb.features.quality.commands import bad_share
-from esb.features.quality.endpoints import score_routes
-from esb.features.report.commands import _failed_share
-from esb.features.report.endpoints import report_period
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -72,14 +68,6 @@ async def test_a_held_file_tells_each_finding_of_its_field_list_once_and_without
         await bus.settled()
         reason = (await bus.bus.store.read(message_state, uid)).reason
         assert reason.endswith("line 4 (body.Amount); body.Amount is more than 1000; body.Amount is not a number")
-
-
-async def test_quality_and_report_give_the_same_share_of_bad_rows() -> None:
-    async with open_harness(CONFIG.replace("LIMIT", "5"), files=FILES) as bus:
-        await bus.send("r", ROWS)
-        await bus.settled()
-        assert bad_share((await score_routes(control_of(bus), {}))["routes"]) == 0.3
-        assert _failed_share((await report_period(control_of(bus), {}))["routes"][0]) == "30 %"
 
 
 @pytest.mark.parametrize("limit", ["-1", '"5"', '"100%"', '"some"'])

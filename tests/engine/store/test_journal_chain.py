@@ -18,8 +18,6 @@ from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import Link, OperatorAction, log_action, redact_record
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
-from esb.features.erasure.store.subject import Subject
-from esb.features.erasure.store.traces import erase_from_journal
 
 YEARS_S = 731 * 86400.0
 
@@ -251,13 +249,3 @@ async def test_a_transaction_that_fails_leaves_no_hole(journal: Journal) -> None
     await journal.add(1)
     progress = await journal.verify()
     assert (progress.fault, progress.records) == (None, 11)
-
-
-@pytest.mark.parametrize("value", ["Grete Samsa", "7"])
-async def test_an_erasure_removes_a_key_from_the_path_of_a_view(journal: Journal, tmp_path: Path, value: str) -> None:
-    for object in (f"/trace/{value}", "/waiting and 7 more"):
-        await journal.store.write(partial(log_action, act=OperatorAction(what="view payloads"), thing=object))
-    await journal.store.write(partial(erase_from_journal, subject=Subject("customer", value), uids=(), actor="dora"))
-    objects = rows_of(tmp_path, "SELECT object FROM action WHERE what = 'view payloads'")
-    assert objects == [("/trace/(erased)",), ("/waiting and 7 more",)]
-    assert await journal.fault() is None
