@@ -9,7 +9,7 @@ from contextlib import closing
 from msgspec import Struct
 
 from esb.engine.store.outbox.accounting import HOUR_S, IS_PROBE, PROBED_MESSAGES
-from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.sqlite.selects import select_rows
 
 MAX_SEARCHED_ROWS = 2000
 """The newest messages that are searched. An index by route would slow down every commit."""

@@ -22,7 +22,7 @@ from esb.engine.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
 from esb.engine.store.outbox.engine_queries import next_due, oldest_accepted
 from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
-from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.sqlite.selects import select_rows
 from esb.message.value_rules import usual_spellings
 
 HeldQueue = Literal["dead", "parked", "quarantine"]

@@ -21,8 +21,8 @@ from esb.engine.store.journeys import MESSAGE, MessageRow, list_routes, message_
 from esb.engine.store.outbox.file_names import fold_text
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
-from esb.engine.store.sqlite.bulk_select import select_rows
 from esb.engine.store.sqlite.open_checks import primary_code
+from esb.engine.store.sqlite.selects import select_rows
 from esb.plugin.remote_steps import requested_route
 
 NEWEST_ROWS = 2000

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.admin.store.message_queries import QUEUE_STATES
 from esb.engine.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
-from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.sqlite.selects import select_rows
 
 MAX_SEARCHED_ROWS = 500
 """The rows that are searched at the head of each queue. An index by route would slow down every commit."""

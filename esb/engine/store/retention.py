@@ -25,7 +25,7 @@ from esb.engine.store.outbox.accounting import (
 from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.bulk_select import select_containing, select_rows
+from esb.engine.store.sqlite.selects import select_containing, select_rows
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
 

@@ -17,7 +17,7 @@ from esb.engine.store.outbox.accounting import HOUR_S, hour_of
 from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S, SOURCE_ID_SCOPE
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.reader import Readers
-from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.sqlite.selects import select_rows
 
 MIN_RETAINED_IDS = 10_000
 """The newest ids of each source stay. Behind a full backlog a source may take days to store one batch, and

@@ -22,7 +22,7 @@ from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.bulk_select import select_rows
+from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.stages import StageKind, is_at_step
 from esb.plugin.remote_steps import Answer
 
