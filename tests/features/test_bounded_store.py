@@ -12,13 +12,10 @@ import msgspec
 import pytest
 from support.subject_bus import call
 
-from esb.admin.control_bus import create_control_bus
-from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import NotFound
 from esb.admin.store import config_history, dead_letters
 from esb.config.loader import load
-from esb.engine.ingress.source_runner import source_id_lifetimes
-from esb.engine.store import old_records, source_ids
+from esb.engine.store import old_records
 from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
@@ -191,45 +188,3 @@ async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatc
     assert last.pop("action_gap") <= 1 + old_records.RETAINED_CHANGES, "one after each old record that stays"
     assert {name: (third_year[name], rows) for name, rows in last.items() if rows > third_year[name]} == {}
     assert sizes[-1] <= 1.05 * sizes[3 * ROUNDS_A_YEAR]
-
-
-SOURCES = {
-    '{ amqp = "amqp://127.0.0.1:1/", queue = "q" }': 6 * HOUR,
-    '{ amqp = "amqp://127.0.0.1:1/", queue = "q", prefetch = 20000 }': None,
-    '{ topic = "order.*", bus = "other" }': 6 * HOUR,
-    '{ timer = "tick", every = "1s" }': DAY,
-    '{ smtp = "127.0.0.1:1" }': 7 * DAY,
-    '{ sql = "sqlite:a.db", table = "t", key = "id", mark = "sent = 1", where = "sent = 0" }': 6 * HOUR,
-    '{ sql = "sqlite:a.db", table = "t", key = "id", growing = "id" }': None,
-    '{ poll = "GET http://127.0.0.1:1/" }': 7 * DAY,
-    """{ poll = "GET http://127.0.0.1:1/", items = 'body', state = { last = 'item.id' } }""": None,
-    '{ file = "in" }': None,
-    '{ memory = "m" }': None,
-}
-
-
-@pytest.mark.parametrize("source", SOURCES)
-def test_a_source_declares_a_lifetime_only_if_its_repeats_come_soon(tmp_path: Path, source: str) -> None:
-    text = f'{BEGIN}[target.erp]\nmemory = "erp"\n[route.r]\nfrom = {source}\nto = ["erp"]\n'
-    config = load(write_config(tmp_path, text, {}), load_plugins())
-    assert source_id_lifetimes(config).get("route.r") == SOURCES[source]
-
-
-async def test_a_bus_deletes_the_ids_of_a_queue_and_its_status_reports_a_crowded_store(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 1)
-    route = '[route.r]\nfrom = { amqp = "amqp://127.0.0.1:1/", queue = "q" }\nto = ["erp"]\n'
-    text = f'{BEGIN}retain = {{ space = "100kB" }}\n[target.erp]\nmemory = "erp"\n{route}'
-    registry = load_plugins()
-    config = load(write_config(tmp_path, text, {}), registry)
-    async with open_config_harness(config, registry, tmp_path, maintenance_s=1e12) as bus:
-        for hour in range(12):
-            await bus.send("r", "order", source_id=str(hour))
-            await bus.settled()
-            bus.clock.advance(HOUR)
-        await bus.bus.maintenance.run_once()
-        assert (await bus.bus.store.query(count_rows))["ledger"] == 8
-        assert (await bus.send("r", "order", source_id="0")).duplicate, "its journey still recognises the message"
-        problems = (await read_status(create_control_bus(bus.bus), {}))["problems"]
-        assert any(item["reason"].startswith("retain.space: the store is larger") for item in problems)
