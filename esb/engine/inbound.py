@@ -12,7 +12,7 @@ from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
-from esb.engine.ingress.ingress_context import ClosableAccept, Entrance, IngressContext
+from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.engine.metrics import NullCounters
 from esb.engine.pauses import PauseState
@@ -86,8 +86,10 @@ class Inbound:
         self.sources.append(state)
 
     def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:
-        route = self._running.config.routes.get(state.route.name, state.route)
-        return self._make_acceptor(route.name, state.spec.reply, self._context, state.name, (route, state.spec))
+        accept = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name)
+        for wrap in self._slots.wrap_source:
+            accept = wrap(accept, state, self._context)
+        return accept
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
         """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""
@@ -101,15 +103,8 @@ class Inbound:
         while await store.query(ordering.has_open_up_to, sorted(planner.route.targets), last):
             await self._context.clock.sleep(ORDER_POLL_S)
 
-    def _make_acceptor(
-        self,
-        route: str,
-        reply: ReplySpec,
-        context: IngressContext,
-        name: str = "",
-        specs: tuple[RouteSpec, SourceSpec] | None = None,
-    ) -> ClosableAccept:
-        if source_number(name, route) and self._slots.source_counters is not None:
+    def _make_acceptor(self, route: str, reply: ReplySpec, context: IngressContext, name: str = "") -> ClosableAccept:
+        if name and source_number(name, route) and self._slots.source_counters is not None:
             context = replace(context, counters=self._slots.source_counters(name))
         name = name or source_name(route, 0)
         # Events of a topic have no sender who could get an error.
@@ -117,7 +112,7 @@ class Inbound:
         context = replace(context, can_reject=can_reject, stages=self._slots.accept_stages(route))
         accept: ClosableAccept = Acceptor(route, self._planners.current, reply, context, name)
         for wrap in self._slots.wrap_accept:
-            accept = wrap(accept, Entrance(route, name, self._context, specs))
+            accept = wrap(accept, route, name)
         return accept
 
     def acceptor_for_worker(self, route: str, source: str) -> ClosableAccept:

@@ -14,7 +14,8 @@ from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
 from esb.engine.delivery.lane_context import KeepAnswer
 from esb.engine.delivery.sender import SendWrapper
-from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance, IngressCounters
+from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, IngressContext, IngressCounters
+from esb.engine.ingress.source_runner import SourceState
 from esb.engine.metrics import Counters
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
@@ -64,9 +65,11 @@ class Slots(Struct, kw_only=True):
     """Each replaces parts of the cluster, which begins as that of a bus alone."""
     planner_choice: PlannerChoice
     """Its `choose_planner` decides which configuration plans a message."""
-    wrap_accept: list[Callable[[ClosableAccept, Entrance], ClosableAccept]] = []
-    """Each may put a wrapper in front of an acceptor. The last wrapper gets a message first."""
-    accept_stages: Callable[[str], AcceptStages] = lambda route: AcceptStages()
+    wrap_accept: list[Callable[[ClosableAccept, str, str], ClosableAccept]] = []
+    """Each may put a wrapper in front of every acceptor, whose route and name it gets."""
+    wrap_source: list[Callable[[ClosableAccept, SourceState, IngressContext], ClosableAccept]] = []
+    """The same in front of those, for sources only: not for the admin API, other workers and the bus itself."""
+    accept_stages: Callable[[str], AcceptStages] = AcceptStages
     """Returns the object that stands around the plan and the commit of a route's messages."""
     wrap_stage: WrapStage | None = None
     """Stands around each step of the staged work on a stored message."""

@@ -8,7 +8,6 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 
 from esb.clock import Clock
-from esb.config.model import RouteSpec, SourceSpec
 from esb.engine.ingress.forwarding import Forwarding, NoForwarding
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import ProbeMark
@@ -31,10 +30,11 @@ class ClosableAccept(PipelinedAccept, Protocol):
         """Refuses all further messages."""
 
 
-class AcceptStages:
+class AcceptStages(Struct, frozen=True):
     """Stands around the stages of accepting a message. This one does nothing."""
 
-    are_separate = False
+    route: str = ""
+    are_separate: bool = False
     """Each message of a batch must pass each stage by itself."""
 
     def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Awaitable[Acceptance]:
@@ -81,13 +81,3 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     def may_reject(self, message: Incoming) -> bool:
         """Whether an invalid message is left with its sender. The position of a later message would pass it."""
         return self.can_reject and message.can_reject and message.position is None
-
-
-class Entrance(Struct, frozen=True):
-    """The place at which an acceptor takes messages."""
-
-    route: str
-    name: str
-    context: IngressContext
-    specs: tuple[RouteSpec, SourceSpec] | None
-    """Set for a source; None for the admin API, another worker and the bus itself."""

@@ -20,7 +20,7 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
     from esb.features.caller_limits.gate import guard
 
     counts = bus.parts.add(CallerCounts(bus.store, bus.clock))
-    bus.slots.wrap_accept.append(partial(guard, bus, bus.services.zone))
+    bus.slots.wrap_source.append(partial(guard, bus, bus.services.zone))
     bus.maintenance.add("the counts of callers", counts.save)
     try:
         yield

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from esb.config.model import SourceSpec
 from esb.engine.bus import Bus
 from esb.engine.ingress.committer import refuse_rest
-from esb.engine.ingress.ingress_context import ClosableAccept, Entrance, IngressContext
+from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
+from esb.engine.ingress.source_runner import SourceState
 from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
 from esb.features.caller_limits.counts import CallerCounts, CountCall
 from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
@@ -34,11 +35,12 @@ MAX_RETRY_AFTER_S: Final = 30.0
 Results = Sequence[Accepted | Exception]
 
 
-def guard(bus: Bus, zone: tzinfo, accept: ClosableAccept, entrance: Entrance) -> ClosableAccept:
+def guard(
+    bus: Bus, zone: tzinfo, accept: ClosableAccept, state: SourceState, context: IngressContext
+) -> ClosableAccept:
     """Puts a gate in front of a source that needs one. Raises OSError when the counts of its limits cannot be kept."""
-    if entrance.specs is None:
-        return accept
-    (route, spec), name, workers = entrance.specs, entrance.name, bus.cluster.workers
+    route = bus.config.routes.get(state.route.name, state.route)
+    spec, name, workers = state.spec, state.name, bus.cluster.workers
     limits = None
     if spec.limit is not None or spec.quota is not None:
         path = workers.folder / "limits" / hashlib.sha256(name.encode()).hexdigest()[:32]
@@ -47,7 +49,7 @@ def guard(bus: Bus, zone: tzinfo, accept: ClosableAccept, entrance: Entrance) ->
     has_logins = spec.auth is not None and spec.option("listener") is not None
     if not (limits or has_logins or spec.version or route.checks_versions):
         return accept
-    return Gate(route.name, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), entrance.context)
+    return Gate(route.name, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), context)
 
 
 @lru_cache(256)

@@ -36,7 +36,7 @@ async def _fill_slots(slots: Slots, opening: AbstractAsyncContextManager[Tracer]
 
     async with opening as tracer:
         slots.wrap_accept.append(partial(TracedAccept, tracer))
-        slots.accept_stages = partial(TracedStages, tracer)
+        slots.accept_stages = partial(TracedStages, are_separate=True, tracer=tracer)
         slots.wrap_stage = partial(trace_stage, tracer)
         slots.wrap_grouping.append(partial(TracedGrouping, tracer=tracer))
         yield

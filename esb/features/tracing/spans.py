@@ -15,7 +15,7 @@ from esb.config.policies.retry import classify
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.sender import Result
-from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, Entrance
+from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, OpenMessage, StoredDelivery
 from esb.engine.store.stages import Stage
@@ -104,10 +104,10 @@ def _outcome(error: BaseException | None) -> str:
 class TracedAccept:
     """Traces the messages of one source."""
 
-    def __init__(self, tracer: Tracer, accept: ClosableAccept, entrance: Entrance) -> None:
+    def __init__(self, tracer: Tracer, accept: ClosableAccept, route: str, source: str) -> None:
         self._tracer = tracer
         self._accept = accept
-        self._route, self._source = entrance.route, entrance.name
+        self._route, self._source = route, source
 
     def close(self) -> None:
         self._accept.close()
@@ -151,14 +151,10 @@ class TracedAccept:
         return span, replace(message, headers={**headers, **span.headers})
 
 
-class TracedStages(AcceptStages):
+class TracedStages(AcceptStages, frozen=True, kw_only=True):
     """Gives each stage a span below that of `TracedAccept`."""
 
-    are_separate = True
-
-    def __init__(self, tracer: Tracer, route: str) -> None:
-        self._tracer = tracer
-        self._route = route
+    tracer: Tracer
 
     async def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Acceptance:
         """Awaits the plan of a message. The span fails when the message needs attention."""
@@ -179,7 +175,7 @@ class TracedStages(AcceptStages):
             return await work
 
     def _start_stage(self, stage: str, message: Incoming) -> Span:
-        return self._tracer.start(f"{stage} {self._route}", "internal", message.headers, {"esb.route": self._route})
+        return self.tracer.start(f"{stage} {self.route}", "internal", message.headers, {"esb.route": self.route})
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from support.waiting import until
 from esb.engine.delivery.sender import NotAttempted
 from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.counters import numbers
-from esb.features.counters.owner import CounterClient, WorkerOwner, find_counter_store
+from esb.features.counters.owner import CounterCall, CounterClient, LocalOwner, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve
 from esb.features.workers.retired_stores import count_contents
 from esb.features.workers.rpc_server import RequestHandler
@@ -37,7 +37,8 @@ async def test_a_store_that_counted_before_there_were_workers_stays_the_owner(tm
         with pytest.raises(NotAttempted, match="worker 0"):
             await client.ask(Count([b"b"], ["n"]))
         worker_folder(tmp_path, 0).mkdir()
-        async with WorkerGroup(0, 1, tmp_path).serve(RequestHandler(old, None, None)):
+        handlers = {CounterCall: lambda call: LocalOwner(old).request(call.request)}
+        async with WorkerGroup(0, 1, tmp_path).serve(RequestHandler(old, None, None, handlers)):
             assert [(await client.ask(Count([name], ["n"]))).numbers for name in (b"b", b"a")] == [[2], [1]]
         assert healths == ["degraded", "up"]
 
