@@ -6,11 +6,12 @@ import asyncio
 import hashlib
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, TargetSpec
@@ -26,8 +27,8 @@ from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
 from esb.engine.store.write_retry import write_until_done
-from esb.errors import DecodeError
-from esb.features.cluster.nodes.consumer import DeliveryConsumer
+from esb.errors import DecodeError, StoreError, describe
+from esb.features.cluster.nodes.consumer import MAX_HOLD_S, DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
@@ -36,13 +37,13 @@ from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.receipts import Receipts
-from esb.features.cluster.nodes.sent_deliveries import LostFrames, SentDeliveries
+from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import parse_server
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
+from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES, DeliveryReceipt
 from esb.features.cluster.route_groups import group_routes
@@ -54,6 +55,12 @@ PREFETCH_FRAMES = 16
 """Frames of receipts that are received before the first is acknowledged."""
 STOP_TIMEOUT_S = 2.0
 """Seconds to wait for the last confirms of the broker when the bus stops."""
+
+CHECK_INTERVAL_S = 10.0
+MIN_WAIT_S = 2 * MAX_HOLD_S
+"""Seconds within which a node has started or returned every delivery of a received frame, plus a margin."""
+WAIT_TIMEOUTS = 4
+"""Further wait, in timeouts of the target: the members of a target group are tried one after the other."""
 
 
 class QueueDrain:
@@ -422,3 +429,50 @@ def _save_dead_frame(folder: Path, body: bytes) -> Path:
     path.parent.mkdir(exist_ok=True)
     path.write_bytes(seal_for(path, body))
     return path
+
+
+class Suspects(Struct, frozen=True):
+    """The deliveries that had no receipt when their queue was seen empty. They count as lost at `until`."""
+
+    sendings: frozenset[tuple[int, int]]
+    until: float
+
+
+class LostFrames:
+    """Requeues deliveries whose frame is in no queue and at no node: the queue was purged, or the broker lost it.
+    `queues` has the target of each queue. A target with a rate limit is not watched, because a node may hold its
+    deliveries for any time."""
+
+    def __init__(self, queues: Mapping[str, str], sent_deliveries: SentDeliveries, broker: Broker) -> None:
+        self._queues = queues
+        self._sent_deliveries = sent_deliveries
+        self._broker = broker
+        self._suspects: dict[str, Suspects] = {}
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            if not self._broker.connected:
+                self._suspects.clear()
+            for queue, target in list(self._queues.items()):
+                try:
+                    await self._check(queue, target)
+                except StoreError as error:
+                    log.warning("queue %s cannot be checked for lost deliveries now: %s", queue, describe(error))
+
+    async def _check(self, queue: str, target: str) -> None:
+        spec, suspects = self._sent_deliveries.targets.get(target), self._suspects.get(queue)
+        now = asyncio.get_running_loop().time()
+        if spec is None or spec.limit is not None or (suspects is not None and now < suspects.until):
+            return
+        self._suspects.pop(queue, None)
+        if not self._broker.is_empty(queue):
+            return
+        rows = await self._sent_deliveries.list_in_queue(target, queue)
+        if lost := [row for sending, row in rows.items() if suspects is not None and sending in suspects.sendings]:
+            log.error("%d deliveries are sent again: they are not in queue %s, and no node has them", len(lost), queue)
+            await self._sent_deliveries.take_back(lost)
+        elif rows:
+            until = now + MIN_WAIT_S + WAIT_TIMEOUTS * float(spec.timeout)
+            self._suspects[queue] = Suspects(frozenset(rows), until)

@@ -402,7 +402,7 @@ async def test_deliveries_whose_frame_the_broker_has_lost_are_sent_again_in_thei
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
 ) -> None:
     for name, value in (("CHECK_INTERVAL_S", 0.01), ("MIN_WAIT_S", 0.5), ("WAIT_TIMEOUTS", 0)):
-        monkeypatch.setattr(f"esb.features.cluster.nodes.sent_deliveries.{name}", value)
+        monkeypatch.setattr(f"esb.features.cluster.nodes.group_node.{name}", value)
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(node(tmp_path, URL, ORDERED, "g", "a"))
         queue = cluster.queues[f"{QUEUE}.0"]
