@@ -28,6 +28,16 @@ class NotAttempted(Unavailable):
     cause: Cause = ""
 
 
+class Unnumbered(NotAttempted):
+    """The delivery waits for the counters."""
+
+    code = "D800"
+    cause = "unnumbered"
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"{self.code} {reason}")
+
+
 class Sender(Protocol):
     """Sends one delivery of a lane."""
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from msgspec import Struct
 
 from esb.engine.bus import Bus
-from esb.engine.delivery.sender import NotAttempted
+from esb.engine.delivery.sender import NotAttempted, Unnumbered
 from esb.engine.routing.component_services import CounterService
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.sqlite.locations import find_stores
@@ -33,16 +33,6 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 2.0
 """Seconds between two requests without effect to an absent owner."""
-
-
-class Unnumbered(NotAttempted):
-    """The delivery waits for the counters."""
-
-    code = "D800"
-    cause = "unnumbered"
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"{self.code} {reason}")
 
 
 class CounterOwner(Protocol):
