@@ -48,10 +48,10 @@ async def test_a_delivery_that_needs_the_counters_waits_and_the_health_says_so(t
         await bus.advance(60)
         assert not bus.targets["shop"].bodies
         assert bus.bus.services.healths["counters"].state == "down"
-        [(state, error)] = await bus.bus.store.read(
-            lambda db: db.execute("SELECT state, error FROM delivery").fetchall()
+        [(state, cause)] = await bus.bus.store.read(
+            lambda db: db.execute("SELECT state, cause FROM delivery").fetchall()
         )
-        assert (state, error[:4]) == ("due", "D800")
+        assert (state, cause) == ("due", "unnumbered")
 
 
 async def test_an_interchange_that_has_its_numbers_is_delivered() -> None:

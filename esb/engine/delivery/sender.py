@@ -77,7 +77,7 @@ class SendWrapper:
         numbering = self.formats.get(delivery.media_type)
         if self.within_s is not None or (numbering is not None and await contains_mark(delivery, numbering.mark)):
             self._health("counters", "down", "deliveries wait for them: this esb has no counters")
-            raise NotAttempted("D800 the counters are not available: this esb has none", code="D800")
+            raise Unnumbered("the counters are not available: this esb has none")
 
 
 class DirectSender:
