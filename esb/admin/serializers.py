@@ -10,12 +10,7 @@ from typing import Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    Latest,
-    Listed,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 
@@ -254,7 +249,7 @@ def with_whole_size(view: BodyJson | None, size: int) -> BodyJson | None:
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
 
 
-def body_bytes(body: Mapping[str, Any]) -> bytes:
+def body_bytes(body: BodyJson) -> bytes:
     """The bytes of a body in a response."""
     return str(body["text"]).encode() if "text" in body else base64.b64decode(body["base64"])
 

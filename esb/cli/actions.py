@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, table_options
 from esb.cli.output import print_response, print_table
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.journal import Journal
 
 
 @click.command(epilog="Example: esb actions --limit 10")
@@ -27,9 +30,10 @@ def actions(
 ) -> None:  # fmt: skip
     """List the journal of actions: who paused, released, discarded, edited or applied what, when and why."""
     request = {"limit": limit, "who": who, "what": what, "q": text, "since": since, "until": until}
-    print_response(call_api(file, "GET", "/actions", request), as_json, _print_actions)
+    response: Journal = call_api(file, "GET", "/actions", request)
+    print_response(response, as_json, _print_actions)
 
 
-def _print_actions(response: Any) -> None:
+def _print_actions(response: Journal) -> None:
     rows = [[item[name] for name in ("at", "actor", "what", "object", "why")] for item in response["actions"]]
     print_table(rows, ["time", "who", "action", "object", "why"])

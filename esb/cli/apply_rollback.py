@@ -6,7 +6,7 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,6 +19,10 @@ from esb.cli.output import CommandError, format_next, print_next, print_response
 from esb.cli.terminal import print_line
 from esb.cli.waiting_update import can_ask, offer_update, update_option
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.admin.changes.config_versions import Applied, Approved, History
+    from esb.cli.plan import ShownPlan
 
 
 @click.command(epilog='Example: esb apply; esb apply --yes; esb apply 3f9c1a7e --why "new partner"')
@@ -51,11 +55,11 @@ def apply(
         "plan": plan, "moved": _parse_moves(moves), "reason": break_glass or why,
         "break_glass": break_glass is not None, "probe": probe,
     }  # fmt: skip
-    response = call_api(file, "POST", "/apply", request, local=False)
+    response: Applied = call_api(file, "POST", "/apply", request, local=False)
     _finish_change(file, response, as_json, bool(update) if yes else update, break_glass or why)
 
 
-def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> dict[str, Any]:
+def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> ShownPlan:
     """Prints the plan, and returns it. Ends with 3 when the bus is stopped."""
     from esb.cli.plan import make_plan, print_plan
 
@@ -66,7 +70,7 @@ def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> dict
     return plan
 
 
-def _confirm(plan: dict[str, Any], yes: bool) -> None:
+def _confirm(plan: ShownPlan, yes: bool) -> None:
     """Returns when the plan can be applied and the person agrees."""
     if not plan["next"].startswith("esb apply"):
         raise CommandError(f"nothing was applied\n{format_next(plan['next'])}", 1)
@@ -98,7 +102,7 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
     if not key:
         raise CommandError("the key is missing: set ESB_KEY", 2)
     request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why}
-    response = call_api(file, "POST", "/approve", request, local=False)
+    response: Approved = call_api(file, "POST", "/approve", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
     print_next(response)
 
@@ -112,11 +116,11 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 def rollback(config_hash: str, why: str | None, update: bool | None, file: Path | None, as_json: bool) -> None:
     """Go back to the previous configuration at once, or to the one with this hash in `esb history`. The files on disk
     are not changed, and a restart does not use them until they change."""
-    response = call_api(file, "POST", "/rollback", {"table": config_hash, "reason": why}, local=False)
+    response: Applied = call_api(file, "POST", "/rollback", {"table": config_hash, "reason": why}, local=False)
     _finish_change(file, response, as_json, update, why)
 
 
-def _finish_change(file: Path | None, response: Any, as_json: bool, update: bool | None, why: str | None) -> None:
+def _finish_change(file: Path | None, response: Applied, as_json: bool, update: bool | None, why: str | None) -> None:
     """Prints the result of a change, and offers to update the deliveries that wait."""
     print_response(response, as_json, _print_config)
     if response["disk"]:
@@ -129,7 +133,7 @@ def _finish_change(file: Path | None, response: Any, as_json: bool, update: bool
     print_next({"next": release_command(response["back"])})
 
 
-def _print_config(response: Any) -> None:
+def _print_config(response: Applied) -> None:
     print_line(f"configuration {response['table'][:12]} is running; the one before: {response['before'][:12]}")
 
 
@@ -139,7 +143,7 @@ def _print_config(response: Any) -> None:
 @table_options
 def history(limit: int, file: Path | None, as_json: bool) -> None:
     """List the configurations that have run: since when, who applied them and why, and the hash of the plan."""
-    response = call_api(file, "GET", "/history", {"limit": limit})
+    response: History = call_api(file, "GET", "/history", {"limit": limit})
     rows = [
         [item["at"], item["what"], item["table"][:12], item["actor"], item["why"], item["plan"][:12]]
         for item in with_local_times(response)["changes"]

@@ -6,9 +6,9 @@ import hmac
 import json
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
@@ -44,7 +44,15 @@ _FILTERS = {
 }
 
 
-def format_syslog(record: Mapping[str, Any]) -> str:
+if TYPE_CHECKING:
+    from esb.admin.monitoring.audit import RecordJson, Records, Verified, VerifiedStore
+
+    class StoreRecord(RecordJson):
+        store: str
+        host: str
+
+
+def format_syslog(record: StoreRecord) -> str:
     """One line of printable ASCII. The message is the record as JSON, with its long fields last, because receivers cut
     long lines. Own structured data would need an enterprise number."""
     priority = 8 * _LOG_AUDIT + (_WARNING if record["what"].startswith("refused ") else _INFORMATIONAL)
@@ -136,8 +144,8 @@ def list_records(limit: int, file: Path | None, as_json: bool, **filters: str | 
     print_response({"records": records[:limit]}, as_json, _print_records)
 
 
-def _print_records(response: Any) -> None:
-    fields = ("store", "number", "at", "actor", "what", "object", "why")
+def _print_records(response: Mapping[str, list[StoreRecord]]) -> None:
+    fields: Final = ("store", "number", "at", "actor", "what", "object", "why")
     rows = [[record[name] for name in fields] for record in response["records"]]
     print_table(rows, ["store", "record", "time", "who", "action", "object", "why"])
 
@@ -159,17 +167,18 @@ def export(form: str, file: Path | None, **filters: str | None) -> None:
             print_line(format_syslog(record))
 
 
-def _read_records(config: Config, request: Mapping[str, Any], most: int | None = None) -> Iterator[dict[str, Any]]:
+def _read_records(config: Config, request: Mapping[str, object], most: int | None = None) -> Iterator[StoreRecord]:
     """The records of all stores; at least `most` of each. Without `most` it ends with 1 when a store is missing."""
     positions: dict[str, str] = {}
     counts: dict[str, int] = {}
     is_complete = has_more = True
     while has_more:
         page = {**request, "after": list(positions.values()), "limit": min(most or PAGE_RECORDS, PAGE_RECORDS)}
-        response = call_api(config, "GET", "/audit", page)
+        response: Records = call_api(config, "GET", "/audit", page)
         is_complete, has_more = is_complete and _is_complete(response), False
-        for name, store in _by_id(response).items():
-            yield from ({"store": name, "host": store["host"], **record} for record in store["records"])
+        for name, store in {store["id"]: store for store in response["stores"]}.items():
+            for record in store["records"]:
+                yield {"store": name, "host": store["host"], **record}
             counts[name] = counts.get(name, 0) + len(store["records"])
             positions[name] = f"{name}:end" if most and counts[name] >= most else store["position"]
             has_more |= positions[name] != f"{name}:end"
@@ -177,12 +186,7 @@ def _read_records(config: Config, request: Mapping[str, Any], most: int | None =
         raise CommandError(_INCOMPLETE, 1)
 
 
-def _by_id(response: Mapping[str, Any]) -> dict[str, Any]:
-    """Each store once: two members may answer for a retired one."""
-    return {store["id"]: store for store in response["stores"]}
-
-
-def _is_complete(response: Mapping[str, Any]) -> bool:
+def _is_complete(response: Mapping[str, object]) -> bool:
     return not any(response.get(name) for name in ("absent", "alone", "others"))
 
 
@@ -204,11 +208,17 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
         head = save_head  # a new head must not replace the proof that the chain was rewritten
     keys = None if head is None and save_head is None else signing_keys(config)
     saved = {} if head is None or keys is None else read_heads(head, keys)
-    response = call_api(config, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]})
+    response: Verified = call_api(
+        config, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]}
+    )
     stores = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
-    missing = sorted(saved.keys() - _by_id(response).keys())
+    missing = sorted(saved.keys() - {store["id"] for store in stores})
     is_intact = _is_complete(response) and not missing and not any(store["fault"] for store in stores)
-    print_response({**response, "stores": stores, "missing": missing, "intact": is_intact}, as_json, _print_result)
+    print_response(
+        {**response, "stores": stores, "missing": missing, "intact": is_intact},
+        as_json,
+        lambda _: _print_result(stores, missing),
+    )
     if not _is_complete(response):
         raise CommandError(_INCOMPLETE, 1)
     if not is_intact:
@@ -218,8 +228,8 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
         print_line(f"{save_head} has the signed head; keep it where nobody on this machine can change it", err=True)
 
 
-def _print_result(response: Any) -> None:
-    for store in response["stores"]:
+def _print_result(stores: Sequence[VerifiedStore], missing: Sequence[str]) -> None:
+    for store in stores:
         if store["fault"]:
             print_line(f"C870 store {store['id']} ({store['folder']}): {store['fault']['text']}")
             continue
@@ -229,5 +239,5 @@ def _print_result(response: Any) -> None:
             named = ", ".join(map(str, redacted[-MAX_NAMED_RECORDS:]))
             notes.append(f"{len(redacted)} redacted: {'..., ' * (len(redacted) > MAX_NAMED_RECORDS)}{named}")
         print_line(f"store {store['id']}: {'; '.join(notes)}")
-    for name in response["missing"]:
+    for name in missing:
         print_line(f"C870 store {name} is in the signed head, and was not found")

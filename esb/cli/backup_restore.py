@@ -7,7 +7,7 @@ import shutil
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
@@ -23,6 +23,10 @@ from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.engine.store.sqlite.locations import check_bus_keys, find_stores, read_worker_count
 from esb.errors import StoreError
+
+if TYPE_CHECKING:
+    from esb.admin.operation.backup import BackedUp
+
 
 _NAME: Final = re.compile(r"esb-\d{4}-\d\d-\d\dT\d{6}Z")
 
@@ -54,7 +58,7 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     be copied too.
     """
     place = place if keep is None else dated_place(place, SystemClock().now())
-    response = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
+    response: BackedUp = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
         for deleted in () if keep is None else delete_oldest(place, keep):

@@ -11,17 +11,11 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
-from esb.admin.api.addresses import (
-    ACTOR_HEADER,
-    JOURNAL_PATH,
-    Address,
-    admin_addresses,
-    format_address,
-    send_request,
-)
+from esb.admin.api.addresses import ACTOR_HEADER, JOURNAL_PATH, Address, admin_addresses, format_address, send_request
+from esb.admin.api.merge_responses import gaps_of
 from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import read_typed_times, with_local_times
@@ -33,6 +27,9 @@ from esb.engine.store.sqlite.open_checks import find_lock_holder
 from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.network.tls import client_context
 from esb.redaction import Secrets, printable
+
+if TYPE_CHECKING:
+    from esb.admin.api.merge_responses import AbsentJson
 
 
 class NotConnected(ConnectionError):
@@ -74,6 +71,9 @@ def call_api(
 ) -> Any:
     """Sends one request to the bus. With `local` a stopped bus answers from its store. A bus that is starting is waited
     for up to `start_timeout` seconds. A command that asks often passes the loaded configuration as `file`.
+
+    The caller annotates the result with the type of the endpoint's response, and a test compares the two. The type is
+    no argument, because importing it would import the engine.
 
     Ends with 3 when the bus cannot be reached, 1 when it refuses, 2 when the request is invalid."""
     config, printed = (file, []) if isinstance(file, Config) else load_reachable_config(file)
@@ -123,17 +123,17 @@ def record_command(config: Config, what: str, command: str, why: str = "") -> No
         print_line(f"! this is not recorded in the journal: {error}", err=True)
 
 
-def describe_absent(response: Mapping[str, Any]) -> list[str]:
+def describe_absent(response: Mapping[str, object]) -> list[str]:
     """One sentence for each worker or node whose data is missing in the response."""
     broker_away = ["the broker is not available: data of other nodes is missing here"] if response.get("alone") else []
-    others = ", ".join(response.get("others") or ())
+    others = ", ".join(gaps_of(response).get("others") or ())
     text = f"this node is stopped; the data is from its own store. Other nodes of the group: {others}"
     this_node = [f"{text}; run the same command there, or esb run here, to see the data of all nodes"] if others else []
-    absent = with_local_times(response.get("absent") or [])
+    absent = with_local_times(gaps_of(response).get("absent") or [])
     return this_node + broker_away + [_describe_member(item) for item in absent]
 
 
-def _describe_member(item: Mapping[str, Any]) -> str:
+def _describe_member(item: AbsentJson) -> str:
     since = f" since {item['since']}" if item["since"] else ""
     match item["state"]:
         case "stopped":

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,6 +14,7 @@ from esb.admin.messages.next_steps import next_list_command
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
+from esb.cli.local_time import with_local_times
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
@@ -29,6 +30,11 @@ from esb.cli.selection import (
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
 from esb.cli.terminal import print_line, print_text
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import HeldList, Waived
+    from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.serializers import BodyJson, GroupJson, HeldItemJson
 
 
 def dead_letter_group(kind: str, about: str) -> click.Group:
@@ -63,14 +69,13 @@ def list_command(kind: str) -> click.Command:
         """List the items by reason, with their number. With --all, --group or IDs: one line for each item, with its
         ID."""
         request = {"kind": kind, "limit": limit, "answers": "1", **selection_fields(**selection)}
-        response = call_api(file or context.obj, "GET", "/held/{kind}", request)
+        response: HeldList = call_api(file or context.obj, "GET", "/held/{kind}", request)
         found = [*response["deliveries"], *response["messages"]]
         single = selection["names"] or selection["group"] or selection["everything"]
         groups = sorted(response["groups"], key=lambda item: -item["count"])
         total = sum(item["count"] for item in groups) or len(found)
-        print_response(
-            {**response, "groups": groups[:limit]}, as_json, _print_rows if single and found else _print_groups
-        )
+        response["groups"] = groups[:limit]
+        print_response(response, as_json, _print_rows if single and found else _print_groups)
         if single and total > len(found):
             print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
         elif len(groups) > limit:
@@ -107,7 +112,7 @@ def show_command(kind: str) -> click.Command:
         if not found:
             raise CommandError(_describe_none(kind, selection["names"]), 1)
         response = {"letters": found, "next": found[0]["next"]}
-        print_response(response, as_json, _print_dead_letters)
+        print_response(response, as_json, lambda _: _print_dead_letters(with_local_times(found)))
         print_next(response)
 
     return shown
@@ -166,7 +171,7 @@ def waive_command(kind: str) -> click.Command:
         context: click.Context, /, file: Path | None, as_json: bool, rule: str, why: str, **selection: Any
     ) -> None:
         """Accept the messages although they break this rule of their contract. All other rules still apply."""
-        response = call_api(
+        response: Waived = call_api(
             file or context.obj, "POST", "/waive", {"rule": rule, "reason": why, **change_fields(**selection)}
         )
         print_response(
@@ -183,22 +188,22 @@ def waive_command(kind: str) -> click.Command:
     return waived
 
 
-def _print_contacts(items: Sequence[Any], *, err: bool = False) -> None:
+def _print_contacts(items: Sequence[GroupJson | HeldItemJson], *, err: bool = False) -> None:
     for line in dict.fromkeys(format_contacts({**item, "name": item["route"]} for item in items)):
         print_line(line, err=err)
 
 
-def _with_answer(item: Any) -> Any:
+def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
     """The item with the response of the target as a part of its reason."""
     return {**item, "reason": f"{item['reason']}: {item['answer']}"} if item.get("answer") else item
 
 
-def _quote_group(item: Any) -> str:
+def _quote_group(item: Mapping[str, object]) -> str:
     """The name of the item's group, quoted for a shell."""
-    return shlex.quote(item["group"])
+    return shlex.quote(str(item["group"]))
 
 
-def _print_groups(response: Any) -> None:
+def _print_groups(response: HeldList) -> None:
     if not response["groups"]:
         print_line("nothing", err=True)
         return
@@ -214,7 +219,7 @@ def _print_groups(response: Any) -> None:
     print_with_names(typed_file(), rows, heads, "example")
 
 
-def _print_rows(response: Any) -> None:
+def _print_rows(response: HeldList) -> None:
     """Prints one line for each item. Used when the selection is a group or ids, whose totals would add nothing."""
     rows = [
         [*(item[name] for name in ("id", "route", "state", "attempts", "accepted", "reason")), _quote_group(item)]
@@ -223,14 +228,14 @@ def _print_rows(response: Any) -> None:
     print_with_names(typed_file(), rows, ["id", "route", "state", "attempts", "accepted", "reason", "group"], "id")
 
 
-def _print_dead_letters(response: Any) -> None:
-    for number, item in enumerate(response["letters"]):
+def _print_dead_letters(letters: Sequence[HeldDetails]) -> None:
+    for number, item in enumerate(letters):
         if number:
             print_line()
         _print_dead_letter(item)
 
 
-def _print_dead_letter(item: Any) -> None:
+def _print_dead_letter(item: HeldDetails) -> None:
     """All details of one item."""
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}")
     config_hash, group = item["table"][:12], printable(_quote_group(item))
@@ -242,7 +247,7 @@ def _print_dead_letter(item: Any) -> None:
     if item["note"]:
         print_line(f"note: {item['note']}")
     for error in item["errors"]:
-        rule = f" (rule {printable(error['rule'])})" if error["rule"] not in ("", error.get("place")) else ""
+        rule = f" (rule {printable(str(error['rule']))})" if error["rule"] not in ("", error.get("place")) else ""
         print_line(f"  {error.get('place', '')} {error['code']} {error['message']}{rule}".rstrip())
     print_line(f"attempts: {max(item['attempts'], len(item['history']))}")
     for attempt in item["history"]:
@@ -250,13 +255,17 @@ def _print_dead_letter(item: Any) -> None:
         print_line(
             f"  {attempt['n']}. {attempt['at']} {format_failure(attempt, item['target'])} {attempt['ms']} ms {result}"
         )
-    for name, title in (("original", "original"), ("failing", "at the failing step"), ("edited", "edited")):
-        if name != "edited" or item[name] is not None:
-            print_line(f"{title}{_describe_body(item[name])}:")
-            print_text(body_text(item[name]))
+    for title, body in (
+        ("original", item["original"]),
+        ("at the failing step", item["failing"]),
+        ("edited", item["edited"]),
+    ):
+        if title != "edited" or body is not None:
+            print_line(f"{title}{_describe_body(body)}:")
+            print_text(body_text(body))
 
 
-def _describe_body(body: Any) -> str:
+def _describe_body(body: BodyJson | None) -> str:
     if body is None:
         return ""
     kind = f", {body['media']}" if body.get("media") else ""

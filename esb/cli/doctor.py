@@ -9,8 +9,9 @@ import shutil
 import socket
 import sqlite3
 import time
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -29,6 +30,12 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.health import Readiness
+    from esb.admin.operation.targets import Probed
+    from esb.admin.serializers import ProblemJson
+
 
 WAL_BUG_FIXED = (3, 51, 3)
 """The first SQLite version in which several processes can write in WAL mode without corruption."""
@@ -81,7 +88,7 @@ def _check_rules(config: Config) -> list[Finding]:
     ]
 
 
-def _print_findings(response: Any) -> None:
+def _print_findings(response: Mapping[str, list[dict[str, str]]]) -> None:
     rows = [[item["state"], item["what"], item["said"]] for item in response["findings"]]
     rows += [[item["state"], f"safety: {item['what']}", item["said"]] for item in response["checklist"]]
     print_table(rows, ["state", "check", "result"])
@@ -159,7 +166,7 @@ def _check_bus(config: Config) -> list[Finding]:
     from esb.cli.client import NoResponse, call_http
 
     try:
-        ready = asyncio.run(call_http(config, "GET", "/ready", {}))
+        ready: Readiness = asyncio.run(call_http(config, "GET", "/ready", {}))
         added = [item for checks in list_doctor_checks() for item in checks.while_running(config)]
     except SecretMissing as error:
         return [make_finding("admin key", False, f"{error.code} {error}: without it the bus accepts no requests")]
@@ -178,7 +185,7 @@ def _check_bus(config: Config) -> list[Finding]:
     return merge_findings(findings) or [make_finding("bus", True, "ready")]
 
 
-def _problem_finding(problem: Any) -> Finding:
+def _problem_finding(problem: ProblemJson) -> Finding:
     members = describe_members(problem)
     text = f"{problem['reason']} ({members})" if members else problem["reason"]
     return make_finding(component_name(problem["component"]), False, text)
@@ -219,7 +226,7 @@ def _check_target(config: Config, name: str) -> Finding:
     from esb.cli.client import call_http
 
     try:
-        response = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
+        response: Probed = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
     except (OSError, EsbError) as error:
         return make_finding(f"target {name}", False, str(error))
     return make_finding(f"target {name}", response["ok"] is not False, str(response["said"]))

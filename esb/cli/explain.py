@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 import click
 from msgspec import to_builtins
@@ -17,9 +17,14 @@ from esb.cli.local_time import read_typed_time
 from esb.cli.options import config_option, headers_option, json_option, parse_headers, unmask_option
 from esb.cli.output import CommandError, print_explanation, print_response
 from esb.cli.sent import print_steps
+from esb.cli.terminal import print_line
 from esb.config.model import Config
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_trace import MessageExplanation
+    from esb.admin.messages.step_view import ExplanationJson
 
 
 @click.command(epilog="Example: esb explain orders order.xml -H x-channel=edi; esb explain ID")
@@ -53,7 +58,7 @@ def explain(
             "steps": "1" if steps else None,
         }
         try:
-            response = call_api(file, "GET", "/explain/{id}", request)
+            response: ExplanationJson = cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
         except CommandError as failed:
             if name in load_config(file)[0].routes:
                 raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
@@ -65,14 +70,19 @@ def explain(
         raise SystemExit(1)
 
 
-def _print_with_steps(response: Any) -> None:
+def _print_with_steps(response: ExplanationJson) -> None:
+    if "id" in response:
+        stored = cast("MessageExplanation", response)
+        print_line(f"{stored['id']}  {stored['route']}  accepted {stored['accepted']}, by {stored['by']}")
+    if response.get("edited"):
+        print_line("! the body was edited: this explains the edited message")
     print_explanation(response)
     print_steps(response)
 
 
 def _explain_file(
     file: Path | None, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
-) -> Any:
+) -> object:
     config, registry = load_config(file)
     try:
         return asyncio.run(_explain_body(config, registry, route, body, headers, at, steps))
@@ -82,7 +92,7 @@ def _explain_file(
 
 async def _explain_body(
     today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
-) -> Any:
+) -> object:
     from esb.admin.access.redactor import Redactor
     from esb.admin.dry_run.explain import example_message, explain
     from esb.admin.dry_run.replan import open_watched_replanner

@@ -6,7 +6,7 @@ import base64
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal, get_args
 
 import click
 import msgspec
@@ -21,8 +21,14 @@ from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import escape_document, print_line, print_text
 from esb.redaction import printable
 
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Edited
+    from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.serializers import BodyJson
+
+
 _NEEDS_PAYLOADS = "this needs the right to see payloads: payloads = true in [user.NAME]"
-_FORMS = ("original", "failing", "release")
+Form = Literal["original", "failing", "release"]
 
 
 def export_command(kind: str) -> click.Command:
@@ -36,7 +42,7 @@ def export_command(kind: str) -> click.Command:
     @click.option(
         "--as",
         "form",
-        type=click.Choice(_FORMS),
+        type=click.Choice(get_args(Form)),
         default="original",
         help="The bytes as received, at the failing step, or as a release sends them (for editing).",
     )
@@ -50,7 +56,7 @@ def export_command(kind: str) -> click.Command:
     )
     @click.pass_context
     def exported(
-        context: click.Context, /, file: Path | None, as_json: bool, output: str, form: str,
+        context: click.Context, /, file: Path | None, as_json: bool, output: str, form: Form,
         unmask: str | None, **selection: Any,
     ) -> None:  # fmt: skip
         """Export the body of one item to standard output or a file, or of several items into a folder. Items with
@@ -78,7 +84,7 @@ def export_command(kind: str) -> click.Command:
     return exported
 
 
-def _write_lines(found: Iterator[Mapping[str, Any]], output: str) -> tuple[int, int]:
+def _write_lines(found: Iterator[HeldDetails], output: str) -> tuple[int, int]:
     count = 0
     with click.open_file(output, "wb") as stream:
         for item in found:
@@ -87,7 +93,7 @@ def _write_lines(found: Iterator[Mapping[str, Any]], output: str) -> tuple[int, 
     return count, 0
 
 
-def _write_files(found: Iterator[Mapping[str, Any]], output: str, form: str, *, folder: bool) -> tuple[int, int]:
+def _write_files(found: Iterator[HeldDetails], output: str, form: Form, *, folder: bool) -> tuple[int, int]:
     """Returns how many files were written, and how many items have no such body."""
     count = missing = 0
     path = Path(output)
@@ -111,7 +117,7 @@ def _write_files(found: Iterator[Mapping[str, Any]], output: str, form: str, *, 
     return count, missing
 
 
-def body_text(body: Mapping[str, Any] | None) -> str:
+def body_text(body: BodyJson | None) -> str:
     """A body in a response as text for a terminal, with control characters escaped."""
     if body is None:
         return "(not available: it is pruned, or the bus must run to read it)"
@@ -151,16 +157,16 @@ def edit_command(kind: str) -> click.Command:
 
 def _edit_one(
     file: Path | None, kind: str, name: str, data: bytes, reason: str | None, *, other: bool = False
-) -> dict[str, Any]:
+) -> Edited:
     """Replaces the body of one item. With `other` an item that already has this body is left alone."""
     request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), "reason": reason, "other": other}
-    response: dict[str, Any] = call_api(file, "POST", "/held/{kind}/edit", request)
+    response: Edited = call_api(file, "POST", "/held/{kind}/edit", request)
     return response
 
 
 def _edit_all(
     file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, reason: str | None
-) -> dict[str, Any]:
+) -> Mapping[str, object]:
     """Replaces the bodies that differ from their files in the folder."""
     counts = {"edited": 0, "unchanged": 0, "absent": 0}
     for item in read_dead_letters(file, kind, selection, whole=False):
@@ -174,7 +180,7 @@ def _edit_all(
     return {**counts, "next": f"esb {kind} list"}
 
 
-def _print_edited(response: Mapping[str, Any]) -> None:
+def _print_edited(response: Mapping[str, object]) -> None:
     print_line(f"{response['edited']} edited")
     if "unchanged" in response:
         print_line(f"{response['unchanged']} not changed, {response['absent']} without a file", err=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 from msgspec import Struct
@@ -15,6 +15,11 @@ from esb.cli.client import call_api
 from esb.cli.output import CommandError, is_interactive, print_table
 from esb.config.model import Config
 from esb.errors import EsbError
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_names import MessageNames
+    from esb.admin.messages.search import SearchResult
+
 
 MAX_CANDIDATES = 5
 
@@ -34,7 +39,7 @@ def read_names(file: Path | Config | None, ids: Iterable[str]) -> Names:
     known: dict[str, str] = {}
     with suppress(CommandError):
         for batch in batch_ids(ids) if is_interactive() else ():
-            known |= call_api(file, "GET", "/names", {"ids": batch})["names"]
+            known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
     return Names(known)
 
 
@@ -64,7 +69,7 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
         is_unknown = isinstance(error.__cause__, EsbError) and error.__cause__.code == "C404"
         if not is_unknown or not 0 < len(request["id"].strip()) <= MAX_QUERY_CHARS:
             raise
-        response = call_api(file, "GET", "/search", {"q": request["id"], "limit": MAX_CANDIDATES})
+        response: SearchResult = call_api(file, "GET", "/search", {"q": request["id"], "limit": MAX_CANDIDATES})
         if uid := single_hit(response):
             return call_api(file, "GET", path, {**request, "id": uid})
         if not response["found"]:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -20,6 +20,19 @@ from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_trace import Trace, TracedMessage
+    from esb.admin.messages.message_view import (
+        DecidedCase,
+        DeliveryDetails,
+        MessageDetails,
+        MessageList,
+        MessageWithBody,
+    )
+    from esb.admin.messages.search import SearchResult
+    from esb.admin.messages.waiting_reasons import WaitJson
+
 
 MAX_CASES = 12
 """Cases of one message that are printed."""
@@ -48,13 +61,13 @@ def messages(context: click.Context, /, file: Path | None, as_json: bool, **filt
     """List the newest messages; `esb messages show ID` shows one with its deliveries."""
     context.obj = file
     if context.invoked_subcommand is None:
-        response = call_api(file, "GET", "/messages", filters)
+        response: MessageList = call_api(file, "GET", "/messages", filters)
         print_response(response, as_json, _print_messages)
         newest = response["messages"][:1]
         print_next({"next": f"esb messages show {newest[0]['id']}" if newest else "esb status"})
 
 
-def _print_messages(response: Any, *, with_headers: bool = True) -> None:
+def _print_messages(response: MessageList, *, with_headers: bool = True) -> None:
     rows = [
         [item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), item["reason"]]
         for item in response["messages"]
@@ -62,7 +75,7 @@ def _print_messages(response: Any, *, with_headers: bool = True) -> None:
     print_table(rows, ["accepted", "id", "route", "state", "keys", "reason"], with_headers=with_headers)
 
 
-def _format_keys(keys: Any) -> str:
+def _format_keys(keys: Mapping[str, str]) -> str:
     return " ".join(f"{name}={value}" for name, value in keys.items())
 
 
@@ -87,7 +100,7 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     Exits with 1 when the search ran out of time, so that messages may be missing."""
     from esb.admin.messages.search import single_hit
 
-    response = call_api(
+    response: SearchResult = call_api(
         file or context.obj, "GET", "/search", {**criteria, "bodies": "1" if criteria["bodies"] else None}
     )
     uid = None if as_json or criteria["before"] else single_hit(response)
@@ -109,7 +122,7 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     print_next({"next": f"esb trace {response['found'][0]['id']}" if response["found"] else "esb messages"})
 
 
-def _print_hits(response: Any) -> None:
+def _print_hits(response: SearchResult) -> None:
     rows = [
         [
             item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), item["file"],
@@ -133,12 +146,12 @@ def show_message(
     """Show one message with its decisions, deliveries and attempts, what was sent and what was answered. Eight
     characters of the ID or a business key are enough, if only one message has them."""
     request = {"id": name, "unmask": unmask, **({"body": "1"} if body else {})}
-    response = read_message(file or context.obj, "/messages/{id}", request)
+    response: MessageDetails | MessageWithBody = read_message(file or context.obj, "/messages/{id}", request)
     print_response(response, as_json, print_message)
     print_next(response)
 
 
-def print_message(response: Any) -> None:
+def print_message(response: MessageDetails) -> None:
     """Prints one message with its deliveries."""
     print_line(f"{response['id']}  {response['route']}  {response['state']}  {response['reason']}")
     origin = "" if response["made"] == "source" else f", {MADE_WORDS[response['made']]} another message"
@@ -166,18 +179,18 @@ def print_message(response: Any) -> None:
         if item["state"] == "delivered" and (item["history"] or item["note"]):
             print_line(f"     {item['attempts']}. {item['ended']} delivered {item['note'][:200]}".rstrip())
         print_sent(item)
-    if response.get("body"):
+    if body := cast("MessageWithBody", response).get("body"):
         print_line("body:")
-        print_text(response["body"].get("text") or response["body"].get("base64", ""))
+        print_text(body.get("text") or body.get("base64", ""))
 
 
-def format_wait(waits: Any) -> str:
+def format_wait(waits: WaitJson) -> str:
     """Describes a wait: its reason, its start and end, and the advice for the operator."""
     until = waits["until"] or "no fixed time"
     return f"waits: {printable(waits['why'])}; since {waits['since']}; until: {until}; to do: {printable(waits['do'])}"
 
 
-def print_cases(cases: Sequence[Any]) -> None:
+def print_cases(cases: Sequence[DecidedCase]) -> None:
     """Prints every evaluated case with its result and the reason; of many cases the first ones and the last."""
     for case in cases if len(cases) <= MAX_CASES else cases[: MAX_CASES - 1]:
         _print_case(case)
@@ -186,7 +199,7 @@ def print_cases(cases: Sequence[Any]) -> None:
         _print_case(cases[-1])
 
 
-def _print_case(case: Any) -> None:
+def _print_case(case: DecidedCase) -> None:
     print_line(f"  {case['case']}: {'yes' if case['true'] else 'no'}, {format_case(case)}")
 
 
@@ -203,7 +216,7 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
     seen: dict[str, str] = {}
     remaining, with_headers = count, True
     while remaining is None or remaining > 0:
-        response = call_api(file, "GET", "/messages", {"route": route, "limit": 200}, local=False)
+        response: MessageList = call_api(file, "GET", "/messages", {"route": route, "limit": 200}, local=False)
         new = [item for item in reversed(response["messages"]) if seen.get(item["id"]) != item["state"]]
         if not seen:
             new = new[-min(TAIL_START_COUNT, remaining or TAIL_START_COUNT) :]
@@ -224,26 +237,26 @@ def trace(name: str, file: Path | None, as_json: bool) -> None:
     """Show the way of a message over all workers and nodes: its source, the matching case with the reason, every
     attempt with node and time, and the same for messages made from it. The message is given by its ID, the ID of a
     delivery, or a business key (NAME=VALUE from `keys` of the route, or only the value)."""
-    response = read_message(file, "/trace/{id}", {"id": name})
+    response: Trace = read_message(file, "/trace/{id}", {"id": name})
     print_response(response, as_json, _print_journeys)
     print_next(response)
 
 
-def _print_journeys(response: Any) -> None:
+def _print_journeys(response: Trace) -> None:
     for item in response["journeys"]:
         _print_journey(item)
 
 
-def _print_journey(item: Any) -> None:
+def _print_journey(item: TracedMessage) -> None:
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}".rstrip())
     origin = f", {MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
-    source = f" from {printable(item['source']['name'])}" if item["source"].get("name") else ""
+    source = f" from {printable(str(item['source']['name']))}" if item["source"].get("name") else ""
     print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
     for part in left_out_parts(item):
         print_line(f"   left out: {part}")
     if item["waits"] is not None:
         print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")
-    for note in item["trace"].get("notes", ()):
+    for note in cast(list[str], item["trace"].get("notes", [])):
         print_line(f"   note: {printable(note)}")
     print_cases(item["cases"])
     for row in item["deliveries"]:
@@ -256,7 +269,7 @@ def _print_journey(item: Any) -> None:
         print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")
 
 
-def _print_delivery(row: Any) -> None:
+def _print_delivery(row: DeliveryDetails) -> None:
     print_line(f"-> {row['id']}  {row['state']}")
     for attempt in row["history"]:
         text = printable(" ".join(str(value) for value in attempt["said"].values()))

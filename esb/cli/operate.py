@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -16,6 +16,11 @@ from esb.cli.waiting_update import offer_update, update_option
 from esb.errors import counted
 from esb.redaction import printable
 
+if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.operation.pauses import Drained, Paused, Resumed
+    from esb.admin.operation.targets import Probed, Retried
+
 
 @click.command(epilog="Example: esb now erp")
 @click.argument("target")
@@ -23,12 +28,12 @@ from esb.redaction import printable
 @json_option
 def now(target: str, file: Path | None, as_json: bool) -> None:
     """Retry all waiting deliveries of a target now, for example when the target works again."""
-    response = call_api(file, "POST", "/now", {"target": target})
+    response: Retried = call_api(file, "POST", "/now", {"target": target})
     print_response(response, as_json, print_due)
     print_next(response)
 
 
-def print_due(response: Any) -> None:
+def print_due(response: Retried) -> None:
     """Prints how many deliveries are due and, when the target is halted, the reason."""
     print_line(f"{counted(response['now'], 'delivery is', 'deliveries are')} sent now")
     if response["halt"] is not None:
@@ -55,7 +60,7 @@ class ScopeChoice(click.Choice[str]):
 def pause(scope: str, name: str, reason: str, until: str | None, file: Path | None, as_json: bool) -> None:
     """Pause the deliveries of a target, or the sources of a route. The pause stays after a restart."""
     request = {"scope": scope, "name": name, "reason": reason, "until": until}
-    response = call_api(file, "POST", "/pause", request, local=False)
+    response: Paused = call_api(file, "POST", "/pause", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
     print_next(response)
 
@@ -74,13 +79,13 @@ def resume(scope: str, name: str, update: bool | None, file: Path | None, as_jso
     config, _ = load_reachable_config(file)
     targets = [name] if scope == "target" else []
     if scope == "bus":
-        rows = call_api(config, "GET", "/status", local=False)["targets"]
+        rows = cast("BusStatus", call_api(config, "GET", "/status", local=False))["targets"]
         targets = [row["name"] for row in rows if row["paused"] and row["name"] in config.targets]
     reports = offer_update(config, targets, update, resumes=True)
     if any(report["is_update"] and list_unreached(report) for report in reports):
         raise CommandError("not resumed, because the update is incomplete: try again, or use --no-update", 1)
-    response = call_api(config, "POST", "/resume", {"scope": scope, "name": name}, local=False) | {"waiting": reports}
-    print_response(response, as_json, lambda result: print_line(f"resumed {result['resumed']}"))
+    response: Resumed = call_api(config, "POST", "/resume", {"scope": scope, "name": name}, local=False)
+    print_response({**response, "waiting": reports}, as_json, lambda result: print_line(f"resumed {result['resumed']}"))
     print_next(response)
 
 
@@ -90,7 +95,7 @@ def resume(scope: str, name: str, update: bool | None, file: Path | None, as_jso
 def drain(file: Path | None, as_json: bool) -> None:
     """Close the sources and finish deliveries in progress. The process keeps running, but accepts no messages until it
     is restarted."""
-    response = call_api(file, "POST", "/drain", {}, local=False)
+    response: Drained = call_api(file, "POST", "/drain", {}, local=False)
     print_response(
         response,
         as_json,
@@ -108,7 +113,7 @@ def probe(target: str, file: Path | None, as_json: bool) -> None:
     """Connect to a target and log in, without sending a message. An HTTP target gets a HEAD request (OPTIONS if it is
     called with GET). Exits with 1 when the target does not answer, refuses the login, or fails. A kind of
     target without a probe is reported as not tested, with exit code 0."""
-    response = call_api(file, "POST", "/probe", {"target": target}, local=False)
+    response: Probed = call_api(file, "POST", "/probe", {"target": target}, local=False)
     print_response(
         response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")
     )

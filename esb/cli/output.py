@@ -6,7 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -15,6 +15,13 @@ from esb.cli.local_time import with_local_times
 from esb.cli.terminal import print_json, print_line, print_text
 from esb.errors import counted
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.messages.step_view import ExplanationJson, LineJson
+    from esb.admin.serializers import TargetWaiting
+
+
+T = TypeVar("T")
 
 
 class CommandError(click.ClickException):
@@ -32,7 +39,7 @@ class CommandError(click.ClickException):
         print_text(self.message, err=True)
 
 
-def print_response(response: Any, as_json: bool, text: Callable[[Any], None]) -> None:
+def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> None:
     """Prints a response as JSON, or as text by the given function."""
     if as_json:
         print_json(response)
@@ -40,7 +47,7 @@ def print_response(response: Any, as_json: bool, text: Callable[[Any], None]) ->
         text(with_local_times(response))
 
 
-def print_paths(response: Any) -> None:
+def print_paths(response: Mapping[str, Sequence[object]]) -> None:
     """Prints the files that were written, one in a line."""
     for path in response["files"]:
         print_line(path)
@@ -52,7 +59,7 @@ def is_interactive() -> bool:
     return os.isatty(1) or (context is not None and bool(context.meta.get("esb.headers")))
 
 
-def print_table(rows: list[list[Any]], headers: list[str], *, with_headers: bool = True) -> None:
+def print_table(rows: Sequence[Sequence[object]], headers: list[str], *, with_headers: bool = True) -> None:
     """Prints aligned columns on a terminal; columns that do not fit are printed below their row. A pipe gets
     tab-separated columns without headers, unless `--headers` is set."""
     cells = [["" if cell is None else printable(str(cell)) for cell in row] for row in rows]
@@ -103,13 +110,13 @@ def format_next(advice: str) -> str:
     return f"next: {advice} {options}" if is_one_command else f"next: {advice} (each with {options})"
 
 
-def print_next(response: Mapping[str, Any]) -> None:
+def print_next(response: Mapping[str, object]) -> None:
     """Prints the next command to type. It goes to standard error, so that a pipe stays clean."""
     if response.get("next"):
-        print_line(format_next(response["next"]), err=True)
+        print_line(format_next(str(response["next"])), err=True)
 
 
-def print_outdated(waiting: Sequence[Mapping[str, Any]], when: str = "") -> None:
+def print_outdated(waiting: Sequence[TargetWaiting], when: str = "") -> None:
     """Prints which deliveries keep an earlier plan after a change of the configuration, and the command that plans them
     again."""
     for item in waiting:
@@ -134,11 +141,7 @@ _DUPLICATE_NOTES: Mapping[str, str] = {
 }
 
 
-def print_explanation(response: Any) -> None:
-    if "id" in response:
-        print_line(f"{response['id']}  {response['route']}  accepted {response['accepted']}, by {response['by']}")
-    if response.get("edited"):
-        print_line("! the body was edited: this explains the edited message")
+def print_explanation(response: ExplanationJson) -> None:
     if response["bare"]:
         print_line("! the body is deleted: this is the stored decision")
     for line in response["lines"]:
@@ -150,7 +153,7 @@ def print_explanation(response: Any) -> None:
     print_line(f"=> {format_outcome(response)}")
 
 
-def _print_line(line: Any) -> None:
+def _print_line(line: LineJson) -> None:
     """Prints a line: `*` marks a true condition or an executed step, `x` the condition because of which a case was not
     true."""
     mark = "x" if line["marked"] else "*" if line["taken"] else " "

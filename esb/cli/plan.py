@@ -6,7 +6,6 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -15,29 +14,28 @@ from esb.admin.changes.config_plan import (
     EFFECT_WORDS,
     MAX_SHOWN,
     BadMove,
+    PlanJson,
     build_plan,
     count_impact,
     describe_impact,
     describe_warnings,
     parse_moves,
 )
+from esb.admin.changes.impact_view import ImpactJson
 from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.offline_store import read_other_nodes
 from esb.cli.options import config_option, table_options
-from esb.cli.output import (
-    CommandError,
-    print_next,
-    print_other_nodes,
-    print_outdated,
-    print_response,
-    print_table,
-)
+from esb.cli.output import CommandError, print_next, print_other_nodes, print_outdated, print_response, print_table
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line
 from esb.errors import ConfigError, StoreError
 from esb.redaction import printable
+
+
+class ShownPlan(PlanJson):
+    others: list[str]
 
 
 @click.command(epilog="Example: esb plan; esb plan --last 500 --json")
@@ -64,7 +62,7 @@ def plan(last: int, moves: tuple[str, ...], file: Path | None, as_json: bool) ->
     print_next(response)
 
 
-def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> dict[str, Any]:
+def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> ShownPlan:
     """The plan of the configuration on disk."""
     config, registry = load_config(file)
     try:
@@ -91,7 +89,7 @@ def silence_logging() -> Iterator[None]:
         logging.disable(before)
 
 
-def print_plan(response: Any) -> None:
+def print_plan(response: ShownPlan) -> None:
     """Prints the changes, the warnings and the effect on messages."""
     if response["hash"] is None:
         print_line("nothing changes: this configuration is running", err=True)
@@ -112,7 +110,7 @@ def print_plan(response: Any) -> None:
     print_other_nodes(response["others"], "esb plan")
 
 
-def print_impact(impact: Any) -> None:
+def print_impact(impact: ImpactJson) -> None:
     """Prints "37 of 5000 go elsewhere, 12 get another body, 3 now fail", then each group with examples."""
     for line in describe_impact(impact):
         print_line(line)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, get_args
+from typing import TYPE_CHECKING, cast, get_args
 
 import click
 
@@ -19,6 +19,9 @@ from esb.config.tools.plugin_usage import PluginUsage, describe_plugin, find_plu
 from esb.errors import ConfigError
 from esb.plugin.interfaces import Kind
 from esb.plugin.registry import Registry, load_plugins
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.system_view import PluginJson
 
 
 @click.group(epilog="Example: esb plugin list")
@@ -39,7 +42,7 @@ def list_plugins(file: Path | None, as_json: bool) -> None:
     except CommandError:
         registry = _load_without_config(file)
     rows = [describe_plugin(item, used.get(item.name, PluginUsage())) for item in registry.plugins]
-    print_response({"plugins": rows}, as_json, _print_plugins)
+    print_response({"plugins": cast("list[PluginJson]", rows)}, as_json, _print_plugins)
 
 
 def _load_without_config(file: Path | None) -> Registry:
@@ -53,7 +56,7 @@ def _load_without_config(file: Path | None) -> Registry:
         return load_plugins()
 
 
-def _print_plugins(response: Any) -> None:
+def _print_plugins(response: Mapping[str, list[PluginJson]]) -> None:
     rows = [
         [
             item["name"], item["version"], item["api"], item["state"], ", ".join(item["components"]),
@@ -141,7 +144,7 @@ def check(path: Path, connect: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _print_findings(response: Any) -> None:
+def _print_findings(response: Mapping[str, Sequence[Mapping[str, object]]]) -> None:
     rows = [
         [
             "BROKEN" if not item["kept"] else "ok" if item["tried"] else "not tried",

@@ -7,6 +7,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
 from esb.admin.store.config_history import find_applied, requested_plan
@@ -17,6 +18,9 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import check_bus_keys, find_stores
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
 
 
 @contextmanager
@@ -34,7 +38,7 @@ def open_running_config(file: Path | None, wanted: Config, registry: Registry) -
 def _query_running(config: Config) -> tuple[str | None, Path]:
     """The hash and the file of the running configuration. The hash is None for a stopped bus."""
     try:
-        found = asyncio.run(call_http(config, "GET", "/status", {}))
+        found: BusStatus = asyncio.run(call_http(config, "GET", "/status", {}))
         return found["hash"], Path(found["table"])
     except NoResponse as error:
         raise CommandError(str(error), 3) from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
 import click
 
@@ -20,7 +20,7 @@ from esb.network.schema_registry import Incompatible, NotRegistered, Registered,
 from esb.network.tls import Tls
 from esb.plugin.context import Auth
 
-Row = Mapping[str, Any]
+Row = Mapping[str, object]
 
 
 def _open_login(file: Path | None, name: str) -> Auth:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,6 +12,11 @@ from esb.cli.client import call_api
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Discarded, HeldPage, Released
+    from esb.admin.held.dead_letter_details import HeldDetails
+
 
 _SELECTION_OPTIONS = (
     click.argument("names", metavar="[ID]...", nargs=-1),
@@ -36,8 +41,9 @@ def selection_options(command: Any) -> Any:
 
 
 def selection_fields(
-    names: Sequence[str], group: Any, everything: bool, since: Any, until: Any, route: Any, target: Any
-) -> dict[str, Any]:
+    names: Sequence[str], group: str | None, everything: bool, since: str | None, until: str | None, route: str | None,
+    target: str | None,
+) -> dict[str, Any]:  # fmt: skip
     """The selection as fields of a request. The name of a group may be given in the place of an id."""
     ids = list(names)
     if len(ids) == 1 and "/" in ids[0] and not group:
@@ -66,7 +72,7 @@ def is_single_id(which: Mapping[str, Any]) -> bool:
 
 def read_dead_letters(
     file: Path | None, kind: str, which: Mapping[str, Any], *, whole: bool, unmask: str | None = None
-) -> Iterator[dict[str, Any]]:
+) -> Iterator[HeldDetails]:
     """Every selected item with all its details, read page by page. `whole` includes the whole bodies; `unmask`, which
     is a reason, shows hidden values."""
     request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
@@ -80,7 +86,7 @@ def read_dead_letters(
                 "limit": _PAGE_SIZE_WITH_BODIES if whole else _PAGE_SIZE,
                 "after": after,
             }
-            response = call_api(file, "GET", "/held/{kind}/show", page)
+            response: HeldPage = call_api(file, "GET", "/held/{kind}/show", page)
             yield from response["letters"]
             after = response["after"]
             if after is None:
@@ -89,9 +95,9 @@ def read_dead_letters(
 
 def run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
     """Posts an action and prints its count. Ends with 1 when the named items were not found."""
-    response = call_api(file, "POST", path, request)
-    print_response(response, as_json, lambda result: print_line(f"{result[word]} {word}"))
-    if not response[word] and (request.get("ids") or request.get("group")):
+    response: Released | Discarded = call_api(file, "POST", path, request)
+    print_response(response, as_json, lambda result: print_line(f"{result.get(word)} {word}"))
+    if not response.get(word) and (request.get("ids") or request.get("group")):
         raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
     print_next(response)
 

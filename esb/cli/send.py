@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections import Counter
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, BinaryIO, TypedDict
 
 import click
 
@@ -18,11 +18,33 @@ from esb.cli.terminal import print_line, print_text
 from esb.config.model import TestSpec
 from esb.redaction import printable
 
+if TYPE_CHECKING:
+    from esb.admin.messages.inject import Injected
+    from esb.admin.serializers import BodyJson
+
+
 START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""
 
 STATE_NAMES = {"unmatched": "parked"}
 """The displayed names of message states, where they differ from the stored ones."""
+
+
+class DryDelivery(TypedDict):
+    target: str
+    values: dict[str, str]
+    headers: dict[str, str]
+    body: BodyJson | None
+
+
+class DryRun(TypedDict):
+    status: int
+    said: str
+    state: str
+    reason: str
+    deliveries: list[DryDelivery]
+    held: list[dict[str, object]]
+    differences: list[str]
 
 
 @click.command(epilog="Example: esb send orders sample.xml")
@@ -37,9 +59,9 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
 
     --dry needs no running bus. Exits with 1 when the message or a part of it is refused, quarantined or dead."""
     if dry:
-        response = _dry_run(file, route, body, parse_headers(headers))
-        print_response(response, as_json, _print_dry_run)
-        raise SystemExit(0 if response["status"] < 400 and not response["held"] else 1)
+        tried = _dry_run(file, route, body, parse_headers(headers))
+        print_response(tried, as_json, _print_dry_run)
+        raise SystemExit(0 if tried["status"] < 400 and not tried["held"] else 1)
     data = base64.b64encode(body.read()).decode()
     request = {
         "route": route,
@@ -48,18 +70,19 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         "name": click.format_filename(body.name, shorten=True),
         "actor": "",  # scripts send many messages: the journal records only messages sent by users
     }
-    response = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
+    response: Injected = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
     print_response(response, as_json, _print_accepted)
     print_next(response)
 
 
-def _print_accepted(response: Any) -> None:
+def _print_accepted(response: Injected) -> None:
     print_line(f"{response['id']}{' (duplicate)' if response['duplicate'] else ''}")
     if response["reply"] is not None:
-        print_line(f"response {response['reply']['status']}: {(response['reply']['body'] or {}).get('text', '')}")
+        body = response["reply"]["body"]
+        print_line(f"response {response['reply']['status']}: {body.get('text', '') if body else ''}")
 
 
-def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) -> dict[str, Any]:
+def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str]) -> DryRun:
     """The outcome of a message in a bus in memory, whose targets accept everything."""
     from esb.admin.serializers import body_json
     from esb.cli.test import run_in_memory
@@ -87,7 +110,7 @@ def _dry_run(file: Path | None, route: str, body: Any, headers: dict[str, str]) 
     }
 
 
-def _print_dry_run(response: Any) -> None:
+def _print_dry_run(response: DryRun) -> None:
     for item in response["deliveries"]:
         print_line(" ".join([f"-> {item['target']}", *(printable(text) for text in item["values"].values())]))
         print_text(body_text(item["body"]))
@@ -97,6 +120,6 @@ def _print_dry_run(response: Any) -> None:
     print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
     parts = [item for item in response["held"] if item["part"] is not None]
     if parts:
-        states = Counter(STATE_NAMES.get(item["state"], item["state"]) for item in parts)
+        states = Counter(STATE_NAMES.get(str(item["state"]), item["state"]) for item in parts)
         counts = ", ".join(f"{count} {'part' if count == 1 else 'parts'} {state}" for state, count in states.items())
         print_line(f"=> {counts}, the first for: {parts[0]['reason']}")

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from esb.cli.terminal import print_line
 
+if TYPE_CHECKING:
+    from esb.admin.messages.message_view import DeliveryDetails
+    from esb.admin.messages.step_view import ExplanationJson
+    from esb.admin.serializers import BodyJson
 
-def print_sent(delivery: Any) -> None:
+
+def print_sent(delivery: DeliveryDetails) -> None:
     """Prints the last attempt of a delivery: `>` before the request, `<` before the response."""
     sent = delivery.get("sent")
     if sent is None:
@@ -24,7 +29,7 @@ def print_sent(delivery: Any) -> None:
         print_line(f"   {line}")
 
 
-def print_steps(explanation: Any) -> None:
+def print_steps(explanation: ExplanationJson) -> None:
     """Prints the output of each step: `-` and `+` before changed lines, `>` before a body in a new form."""
     for step in explanation.get("steps", ()):
         print_line(f"after {step['name']}: {'no change' if step['change'] == 'none' else step['change']}")
@@ -39,7 +44,7 @@ def print_steps(explanation: Any) -> None:
         print_line(f"! {explanation['left_out']} more outputs are left out")
 
 
-def _body_lines(mark: str, body: Any, hint: str) -> list[str]:
+def _body_lines(mark: str, body: BodyJson | None, hint: str) -> list[str]:
     if not body or not body["size"]:
         return []
     text = body["text"] if "text" in body else f"(base64) {body['base64']}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 import click
@@ -16,6 +16,11 @@ from esb.cli.terminal import print_line
 from esb.errors import counted
 from esb.redaction import printable
 
+if TYPE_CHECKING:
+    from esb.admin.monitoring.source_lag import SourceLag
+    from esb.admin.operation.source_seek import SourceSought
+    from esb.admin.operation.sources import SourceList, SourcePosition, SourceReset
+
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")
 @config_option
@@ -25,10 +30,11 @@ def sources(context: click.Context, file: Path | None, as_json: bool) -> None:
     """Show the saved position of each source that has one, by partition for a broker, and its lag."""
     context.obj = file
     if context.invoked_subcommand is None:
-        print_response(call_api(file, "GET", "/sources"), as_json, _print_sources)
+        response: SourceList = call_api(file, "GET", "/sources")
+        print_response(response, as_json, _print_sources)
 
 
-def describe_lag(item: Any) -> str:
+def describe_lag(item: SourceLag) -> str:
     """The lag of a source with the time until it is caught up."""
     if item["lag"] is None:
         return f"unknown ({printable(item['error'])})" if item["error"] else "unknown"
@@ -38,7 +44,7 @@ def describe_lag(item: Any) -> str:
     return f"{counted(item['lag'], 'message')}, {outlook}"
 
 
-def _print_sources(response: Any) -> None:
+def _print_sources(response: SourceList) -> None:
     if not response["sources"]:
         print_line("no source has a position or a lag")
         return
@@ -47,16 +53,18 @@ def _print_sources(response: Any) -> None:
     if lags:
         rows = [[*row, describe_lag(lags[row[0]]) if row[0] in lags else ""] for row in rows]
     print_table(rows, ["source", "kind", "position", *(["lag"] if lags else [])])
-    if partitions := [
-        row for item in response["sources"] for row in _list_partitions(item, lags.get(item["name"], {}))
-    ]:
+    if partitions := [row for item in response["sources"] for row in _list_partitions(item, lags.get(item["name"]))]:
         print_line()
         print_table(partitions, ["source", "partition", "stored", "next", "lag"])
 
 
-def _list_partitions(source: Any, lag: Any) -> list[list[Any]]:
+def _list_partitions(source: SourcePosition, lag: SourceLag | None) -> list[list[Any]]:
     """For each partition the last stored offset, the next offset at the broker, and the lag."""
-    columns = source.get("stored_offsets", {}), lag.get("offsets", {}), lag.get("partitions", {})
+    columns = (
+        source.get("stored_offsets", {}),
+        lag.get("offsets", {}) if lag else {},
+        lag.get("partitions", {}) if lag else {},
+    )
     names = sorted({name for column in columns for name in column}, key=lambda name: (len(name), name))
     return [[source["name"], name, *(column.get(name) for column in columns)] for name in names]
 
@@ -85,16 +93,19 @@ def reset_source(
     if any(value is not None for value in seek.values()):
         if pairs:
             raise click.BadParameter("it does not go with --offset, --time or --partition", param_hint="--set")
-        response = call_api(file or context.obj, "POST", "/sources/seek", {"name": name, "reason": reason, **seek})
-        print_response(response, as_json, _print_offsets)
+        sought: SourceSought = call_api(
+            file or context.obj, "POST", "/sources/seek", {"name": name, "reason": reason, **seek}
+        )
+        print_response(sought, as_json, _print_offsets)
+        print_next(sought)
     else:
         values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
         request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
-        response = call_api(file or context.obj, "POST", "/sources/reset", request)
+        response: SourceReset = call_api(file or context.obj, "POST", "/sources/reset", request)
         print_response(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
-    print_next(response)
+        print_next(response)
 
 
-def _print_offsets(response: Any) -> None:
+def _print_offsets(response: SourceSought) -> None:
     rows = [[response["reset"], partition, offset] for partition, offset in response["offsets"].items()]
     print_table(rows, ["source", "partition", "next"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,6 +20,11 @@ from esb.cli.terminal import print_line, print_text
 from esb.errors import counted
 from esb.hooks import call_hook, esb_cli
 
+if TYPE_CHECKING:
+    from esb.admin.messages.backlog import WaitingList
+    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.status import Accounting, BusStatus
+
 
 @click.command(epilog="Example: esb status --json")
 @config_option
@@ -31,7 +36,7 @@ from esb.hooks import call_hook, esb_cli
 )
 def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_any: bool) -> None:
     """Show routes, targets, waiting deliveries and problems."""
-    response = call_api(file, "GET", "/status", local=not running)
+    response: BusStatus = call_api(file, "GET", "/status", local=not running)
     if html:
         print_text(_render_html(file, response))
     else:
@@ -42,14 +47,14 @@ def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_
         raise CommandError("the bus needs attention", 1)
 
 
-def _render_html(file: Path | None, response: Any) -> str:
+def _render_html(file: Path | None, response: BusStatus) -> str:
     for part in call_hook(esb_cli):
         if part.render_status is not None:
             return part.render_status(file, response)
     raise CommandError("--html needs the web page, which this installation lacks", 2)
 
 
-def _print_status(response: Any) -> None:
+def _print_status(response: BusStatus) -> None:
     state = "running" if response["running"] else "stopped"
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
     for line in (*list_problems(response), *format_contacts(list_troubled_routes(response))):
@@ -91,26 +96,26 @@ def _print_status(response: Any) -> None:
     if connections := response.get("connections"):
         print_line("open connections: " + ", ".join(f"{item['name']} {item['open']}" for item in connections))
     _print_comparisons(response)
-    for item in response["routes"]:
-        if item["polled_by"]:
-            print_line(f"the sources of {item['name']} are polled by {', '.join(item['polled_by'])}")
-    for item in response["probes"]:
-        print_line(f"probe {item['name']} {'passed' if item['ok'] else 'FAILED'} at {item['last']}")
+    for route in response["routes"]:
+        if route["polled_by"]:
+            print_line(f"the sources of {route['name']} are polled by {', '.join(route['polled_by'])}")
+    for probe in response["probes"]:
+        print_line(f"probe {probe['name']} {'passed' if probe['ok'] else 'FAILED'} at {probe['last']}")
     _print_activity(response)
     print_next({"next": next_command(response)})
 
 
-def _print_lags(response: Any) -> None:
+def _print_lags(response: BusStatus) -> None:
     """Prints the messages that wait in topics and at brokers. A stopped bus asks no broker."""
     for item in response.get("subscriptions", ()):
         if item["lag"]:
             oldest = f", the oldest from {item['oldest']}" if item["oldest"] else ""
             print_line(f"{item['name']} has {counted(item['lag'], 'unread event')}{oldest}")
-    for item in response.get("lags", ()) if response["running"] else ():
-        print_line(f"lag of {item['name']}: {describe_lag(item)}")
+    for source in response.get("lags", ()) if response["running"] else ():
+        print_line(f"lag of {source['name']}: {describe_lag(source)}")
 
 
-def _print_comparisons(response: Any) -> None:
+def _print_comparisons(response: BusStatus) -> None:
     """Prints how many responses of new targets differ from the old ones."""
     for item in response["compared"]:
         if item["differ"]:
@@ -121,7 +126,7 @@ def _print_comparisons(response: Any) -> None:
             )
 
 
-def print_open_groups(response: Any) -> None:
+def print_open_groups(response: BusStatus | WaitingList) -> None:
     """Prints the messages that wait for other messages."""
     for item in response["rounds"]:
         groups = "1 group" if item["open"] == 1 else f"{item['open']} groups"
@@ -131,21 +136,21 @@ def print_open_groups(response: Any) -> None:
         )
 
 
-def _print_activity(response: Any) -> None:
+def _print_activity(response: BusStatus) -> None:
     """Prints the start of the bus, and a line with the times of each route that has any."""
-    if response.get("started"):
-        print_line(f"started {_with_age(response['started'])}")
+    if started := response.get("started"):
+        print_line(f"started {_with_age(started)}")
     for item in response["routes"]:
         if times := list(_list_route_times(item)):
             print_line(f"route {item['name']}: {', '.join(times)}")
 
 
-def _list_route_times(route: Any) -> Iterator[str]:
-    if known := [route[key] for key in ("last", "last_hour") if route.get(key)]:
+def _list_route_times(route: RouteStatus) -> Iterator[str]:
+    if known := [time for time in (route.get("last"), route.get("last_hour")) if time]:
         last = max(known, key=datetime.fromisoformat)  # workers and nodes may give both
         yield f"last message {'' if last == route['last'] else 'at or after '}{_with_age(last)}"
-    if route.get("next_run"):
-        yield f"next run {_with_age(route['next_run'])}"
+    if next_run := route.get("next_run"):
+        yield f"next run {_with_age(next_run)}"
     if route.get("review_overdue"):
         yield f"its review was due on {route['review_by']}"
 
@@ -154,7 +159,7 @@ def _with_age(moment: str) -> str:
     return f"{moment} ({format_age(moment)})"
 
 
-def _pause_reason(item: Any, restored: set[str]) -> str:
+def _pause_reason(item: RouteStatus | TargetStatus, restored: set[str]) -> str:
     """Why a route or a target is paused. The long reason of a restore is in the lines above."""
     if item["stopped"]:
         return f"stopped: {item['stopped']}"
@@ -167,13 +172,13 @@ def _pause_reason(item: Any, restored: set[str]) -> str:
 def account(file: Path | None, as_json: bool) -> None:
     """Check the accounting: every accepted message has an outcome or waits. Exits with 1 when the figures do not
     balance."""
-    response = call_api(file, "GET", "/account")
+    response: Accounting = call_api(file, "GET", "/account")
     print_response(response, as_json, _print_accounting)
     if not response["balanced"]:
         raise CommandError("the accounting does not balance", 1)
 
 
-def _print_accounting(response: Any) -> None:
+def _print_accounting(response: Accounting) -> None:
     rows = [
         [
             item["book"], item["name"], item["came"], item["closed"], item["left"],

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from esb.admin.monitoring.incidents import find_incidents
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+
 
 STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """The state of an item for each kind of dead letters."""
 
 
-def list_problems(response: Any) -> list[str]:
+def list_problems(response: BusStatus) -> list[str]:
     """A line for each problem. An alert shares the line of its cause, whose figures are newer."""
     lines = {item: item.line for item in find_incidents(response) if item.line}
-    causes = [item for item in find_incidents({**response, "alerts": ()}) if item.line]
+    causes = [item for item in find_incidents({**response, "alerts": []}) if item.line]
     for alert in lines.keys() - set(causes):
         same = (item for item in causes if item in lines and alert.title.startswith(item.title.partition(":")[0]))
         if cause := next(same, None):
@@ -22,12 +27,12 @@ def list_problems(response: Any) -> list[str]:
     return list(dict.fromkeys(f"! {line}" for line in lines.values()))
 
 
-def needs_attention(response: Any) -> bool:
+def needs_attention(response: BusStatus) -> bool:
     """Whether the bus is stopped, a worker or node does not respond, or there is a problem."""
     return any(item.severity != "paused" for item in find_incidents(response))
 
 
-def list_troubled_routes(response: Any) -> list[Any]:
+def list_troubled_routes(response: BusStatus) -> list[RouteStatus]:
     """The routes that have a problem, or send to a target that has one."""
     components = {
         tuple(item.component.split(".")[:2]) for item in find_incidents(response) if item.severity != "paused"
@@ -37,7 +42,7 @@ def list_troubled_routes(response: Any) -> list[Any]:
     return [item for item in response["routes"] if item["name"] in names or targets & set(item.get("to", ()))]
 
 
-def format_contacts(routes: Iterable[Any]) -> Iterator[str]:
+def format_contacts(routes: Iterable[Mapping[str, object]]) -> Iterator[str]:
     """A line for each route that has a contact or a runbook."""
     for item in routes:
         if item.get("contact") or item.get("runbook"):
@@ -45,7 +50,7 @@ def format_contacts(routes: Iterable[Any]) -> Iterator[str]:
             yield f"route {item['name']}: {', '.join(known)}"
 
 
-def next_command(response: Any) -> str:
+def next_command(response: BusStatus) -> str:
     """The first command to run. Problems that block deliveries now come before past failures."""
     targets = response["targets"]
     halted = [
@@ -65,10 +70,10 @@ def next_command(response: Any) -> str:
     return commands[0] if response["running"] else "esb run"
 
 
-def _halt_command(target: Any) -> str:
+def _halt_command(target: TargetStatus) -> str:
     """The first command for a halted target. A retry policy may park rejected deliveries, and an operator may have
     handled all of them already."""
-    command, name = str(target["halt"]["type"]), target["name"]
+    command, name = target["halt"]["type"] if target["halt"] else "", target["name"]
     if not command.startswith("esb dead list") or target["dead"]:
         return command
     return f"esb parked list --target {name}" if target["parked"] else f"esb resume target {name}"

@@ -7,7 +7,7 @@ import getpass
 import json
 import os
 import re
-from typing import Any, Final
+from typing import Final
 
 import click
 import msgspec
@@ -49,6 +49,6 @@ def print_document(text: str) -> None:
     click.echo(escape_document(text))
 
 
-def print_json(value: Any) -> None:
+def print_json(value: object) -> None:
     """Prints a value as one line of JSON."""
     print_document(msgspec.json.encode(value, enc_hook=str).decode())

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import base64
 import logging
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, cast
 
 import click
 import msgspec
@@ -23,7 +23,19 @@ from esb.errors import Closing, ConfigError, counted
 from esb.plugin.registry import Registry
 from esb.testing.config_tests.run_one import given_body
 
+if TYPE_CHECKING:
+    from esb.admin.messages.inject import TestResult
+    from esb.testing.config_tests import Coverage, Result
+
+
 T = TypeVar("T")
+
+
+class LiveResult(TypedDict):
+    name: str
+    route: str
+    failures: list[str]
+    skipped: str
 
 
 @click.command(epilog="Example: esb test --coverage --fail-under 80; esb test --generate orders --input order.xml")
@@ -76,10 +88,12 @@ def test(
         raise SystemExit(1 if any(item["failures"] for item in live_results) else 0)
     covered = Coverage(config) if coverage or fail_under is not None else None
     results = run_in_memory(run_tests(config, registry, covered))
-    response: dict[str, Any] = {"tests": [to_builtins(result) for result in results]}
+    response: dict[str, object] = {"tests": [to_builtins(result) for result in results]}
     if covered is not None:
         response["coverage"] = {"percent": round(covered.percent, 1), "missing": to_builtins(covered.missing)}
-    print_response(response if covered is not None else response["tests"], as_json, lambda _: _print_results(response))
+    print_response(
+        response if covered is not None else response["tests"], as_json, lambda _: _print_results(results, covered)
+    )
     below_limit = covered is not None and fail_under is not None and covered.percent < fail_under
     if below_limit or any(result.failures for result in results):
         raise SystemExit(1)
@@ -115,35 +129,35 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, body: byt
     print_line(f"{path}: {counted(count, 'test')}. They expect the present behaviour: check them before you keep them")
 
 
-def _print_results(response: Any) -> None:
-    for result in response["tests"]:
-        _print_result(result)
-        if result["explained"] is not None:
+def _print_results(results: Sequence[Result], coverage: Coverage | None) -> None:
+    for result in results:
+        _print_result(result.name, result.failures)
+        for note in result.notes:
+            print_line(f"       note: {note}")
+        if result.explained is not None:
             print_line("       reason for this route:")
-            print_explanation(result["explained"])
-    failed = sum(bool(result["failures"]) for result in response["tests"])
-    print_line(f"{len(response['tests']) - failed} passed, {failed} failed")
-    if "coverage" in response:
-        _print_coverage(response["coverage"])
+            print_explanation(to_builtins(result.explained))
+    failed = sum(bool(result.failures) for result in results)
+    print_line(f"{len(results) - failed} passed, {failed} failed")
+    if coverage is not None:
+        _print_coverage(coverage)
 
 
-def _print_result(result: Any, skipped: str = "") -> None:
+def _print_result(name: str, failures: Sequence[str], skipped: str = "") -> None:
     """Prints a line for a test, and its failures below."""
-    state = "FAILED" if result["failures"] else "-" if skipped else "ok"
-    print_line(f"{state:<7}{result['name']}{f': {skipped}' if skipped else ''}")
-    for failure in result["failures"]:
+    state = "FAILED" if failures else "-" if skipped else "ok"
+    print_line(f"{state:<7}{name}{f': {skipped}' if skipped else ''}")
+    for failure in failures:
         for line in failure.splitlines():
             print_line(f"       {line}")
-    for note in result.get("notes", ()):
-        print_line(f"       note: {note}")
 
 
-def _print_coverage(coverage: Any) -> None:
+def _print_coverage(coverage: Coverage) -> None:
     """Prints what no test exercises, one line for each place."""
     places: dict[tuple[str, str], list[str]] = {}
-    for item in coverage["missing"]:
-        places.setdefault((item["kind"], item["place"]), []).append(item["name"])
-    print_line(f"coverage {coverage['percent']} %{'; not tested:' if places else ''}")
+    for item in coverage.missing:
+        places.setdefault((item.kind, item.place), []).append(item.name)
+    print_line(f"coverage {round(coverage.percent, 1)} %{'; not tested:' if places else ''}")
     for (kind, place), names in places.items():
         print_line(f"  {kind:<6}{place}: {', '.join(names)}")
 
@@ -159,14 +173,14 @@ def _parse_stand_ins(texts: tuple[str, ...]) -> dict[str, str]:
     return {name: to for name, _, to in pairs}
 
 
-def _run_live_tests(file: Path | None, config: Config, stand_ins: dict[str, str]) -> list[dict[str, Any]]:
+def _run_live_tests(file: Path | None, config: Config, stand_ins: dict[str, str]) -> list[LiveResult]:
     """The results of the running bus for each test. Tests that script their targets or a crash are `skipped`, with the
     reason."""
     return [_run_live_test(file, config, spec, stand_ins) for spec in config.tests]
 
 
-def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins: dict[str, str]) -> dict[str, Any]:
-    result = {"name": spec.name, "route": spec.route, "failures": [], "skipped": ""}
+def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins: dict[str, str]) -> LiveResult:
+    result: LiveResult = {"name": spec.name, "route": spec.route, "failures": [], "skipped": ""}
     if spec.answers or spec.crash:
         return {
             **result,
@@ -182,13 +196,13 @@ def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins:
         "expect": _encode_json(spec.expect).decode(),
         "to": stand_ins,
     }
-    return {**result, **call_api(file, "POST", "/try", request, local=False)}
+    return {**result, **cast("TestResult", call_api(file, "POST", "/try", request, local=False))}
 
 
-def _print_live_results(results: list[dict[str, Any]]) -> None:
+def _print_live_results(results: list[LiveResult]) -> None:
     """Prints a line for each test, and the totals."""
     for result in results:
-        _print_result(result, result["skipped"])
+        _print_result(result["name"], result["failures"], result["skipped"])
     failed, skipped = (sum(bool(result[key]) for result in results) for key in ("failures", "skipped"))
     print_line(
         f"{len(results) - failed - skipped} passed, {failed} failed, {skipped} skipped: they run only without a bus"

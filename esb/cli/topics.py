@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +12,9 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.admin.operation.topics import EventsReplayed, TopicList
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb topics")
@@ -23,12 +26,12 @@ def topics(context: click.Context, file: Path | None, as_json: bool) -> None:
     context.obj = file
     if context.invoked_subcommand is not None:
         return
-    response = call_api(file, "GET", "/topics")
+    response: TopicList = call_api(file, "GET", "/topics")
     print_response(response, as_json, _print_topics)
     print_next(response)
 
 
-def _print_topics(response: Any) -> None:
+def _print_topics(response: TopicList) -> None:
     topics = [[item["name"], item["events"], item["oldest"], item["about"]] for item in response["topics"]]
     print_table(topics, ["topic", "events", "oldest", "about"])
     print_line()
@@ -51,7 +54,7 @@ def replay_subscription(
     """Give one subscription the events since a time again. They are new messages of its route, so its targets get them
     again; a route with `once` recognizes duplicates."""
     request = {"name": name, "since": since, "reason": reason}
-    response = call_api(file or context.obj, "POST", "/topics/replay", request)
+    response: EventsReplayed = call_api(file or context.obj, "POST", "/topics/replay", request)
     events = counted(response["events"], "event")
     print_response(response, as_json, lambda result: print_line(f"{result['replayed']} gets {events} again"))
     print_next(response)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,6 +15,10 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.status import print_open_groups
 from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.admin.messages.backlog import WaitingList
+    from esb.admin.operation.targets import Retried
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")
@@ -32,14 +36,14 @@ def waiting(
     context.obj = file
     if context.invoked_subcommand is not None:
         return
-    response = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
+    response: WaitingList = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
     print_response(response, as_json, _print_waiting)
     print_next(response)
     if fail_if_any and (response["groups"] or response["messages"]):
         raise CommandError("there are waiting deliveries or messages", 1)
 
 
-def _print_waiting(response: Any) -> None:
+def _print_waiting(response: WaitingList) -> None:
     if not (response["groups"] or response["messages"] or response["deliveries"]):
         print_line("nothing waits")
         print_open_groups(response)
@@ -53,7 +57,11 @@ def _print_waiting(response: Any) -> None:
     )
     print_line()
     rows = [
-        [item["id"], item.get("attempts", 0), *(item["waits"][name] for name in ("until", "since", "why", "do"))]
+        [
+            item["id"],
+            item.get("attempts", 0),
+            *(item["waits"] and item["waits"][name] for name in ("until", "since", "why", "do")),
+        ]
         for item in [*response["messages"], *response["deliveries"]]
     ]
     print_with_names(typed_file(), rows, ["id", "attempts", "next try", "since", "why", "what to do"], "id")
@@ -70,6 +78,6 @@ add_verbs(waiting)
 @click.pass_context
 def waiting_now(context: click.Context, target: str, file: Path | None, as_json: bool) -> None:
     """Retry all waiting deliveries of a target now, for example when the target works again."""
-    response = call_api(file or context.obj, "POST", "/now", {"target": target})
+    response: Retried = call_api(file or context.obj, "POST", "/now", {"target": target})
     print_response(response, as_json, print_due)
     print_next(response)

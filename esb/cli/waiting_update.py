@@ -69,7 +69,8 @@ def request_report(config: Config, target: str, update: bool, why: str | None, *
     report: UpdateReport | None = None
     while report is None or (whole and report["after"]):
         fields = {"target": target, "after": report and report["after"], "reason": why if update else None}
-        report = add_report(report, call_api(config, method, path, fields, local=False))
+        part: UpdateReport = call_api(config, method, path, fields, local=False)
+        report = add_report(report, part)
     return report
 
 

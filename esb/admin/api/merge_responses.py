@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from msgspec import Struct
 
@@ -32,6 +32,25 @@ class AbsentMember(Struct, frozen=True):
     state: str = "silent"
     since: str | None = None
     reason: str = ""
+
+
+class AbsentJson(TypedDict):
+    name: str
+    state: str
+    since: str | None
+    reason: str
+
+
+class Gaps(TypedDict, total=False):
+    """The fields that any response gets when members are missing in it. `others` are the nodes of a stopped one."""
+
+    absent: list[AbsentJson]
+    alone: bool
+    others: list[str]
+
+
+def gaps_of(response: Mapping[str, object]) -> Gaps:
+    return cast(Gaps, response)
 
 
 class Replies(Struct, frozen=True):

@@ -7,7 +7,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
@@ -216,7 +216,7 @@ def impact_json(impact: Impact) -> ImpactJson:
     return {**fields, "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
 
 
-def describe_warnings(response: Mapping[str, Any]) -> Iterator[str]:
+def describe_warnings(response: PlanJson) -> Iterator[str]:
     """The warnings of a plan. Serious ones begin with "! "."""
     if response["refused"]:
         yield "! restart needed: esb cannot make this change while it runs"
@@ -230,12 +230,12 @@ def describe_warnings(response: Mapping[str, Any]) -> Iterator[str]:
         yield f"{waiting} for {item['target']}, which is removed: {destination}"
         if item["has"]:
             yield f"{item['has']} of them are not sent (superseded): {item['to']} has these messages already"
-    for item in response["begins"]:
-        about = f"subscription {item['subscription']} is new"
-        yield f"{about}: it begins with the {counted(item['events'], 'stored event')} of {item['topic']}"
-    for item in response["events"]:
-        name = item["subscription"]
-        text = f"! subscription {name} is removed and has {counted(item['events'], 'unread event')}"
+    for new in response["begins"]:
+        about = f"subscription {new['subscription']} is new"
+        yield f"{about}: it begins with the {counted(new['events'], 'stored event')} of {new['topic']}"
+    for unread in response["events"]:
+        name = unread["subscription"]
+        text = f"! subscription {name} is removed and has {counted(unread['events'], 'unread event')}"
         yield f'{text}; if it was renamed, name = "{name}" keeps its position'
     if not response["exact"]:
         yield "! plugins have changed since esb was started: the effect of their code is not shown"
@@ -246,7 +246,7 @@ def count_impact(count: int, kind: DifferenceKind) -> str:
     return f"{count} {(_IMPACT_ON_ONE if count == 1 else IMPACT_WORDS)[kind]}"
 
 
-def describe_impact(impact: Mapping[str, Any]) -> Iterator[str]:
+def describe_impact(impact: ImpactJson) -> Iterator[str]:
     """Says "of the last 5000 messages 12 get another body, 3 now fail", then which ones could not be tested."""
     changes = [count_impact(n, kind) for kind, n in impact["counts"].items() if n]
     if not impact["looked"]:
@@ -260,5 +260,5 @@ def describe_impact(impact: Mapping[str, Any]) -> Iterator[str]:
         ("cut", f"have many parts: only the first ones were compared, {MAX_CHUNK_PARTS} at most"),
         ("unknown", "were not tested: the change sends requests to another system, whose replies are not known"),
     ):
-        if impact[name]:
-            yield f"{impact[name]} {why}"
+        if count := impact.get(name):
+            yield f"{count} {why}"

@@ -9,15 +9,20 @@ from __future__ import annotations
 import codecs
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import body_bytes
 from esb.message.content_type import ContentType
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.serializers import BodyJson
+
 
 MAX_EDITED_BYTES: Final = 200_000
 MAX_COMPARED_LINES: Final = 2000
@@ -67,7 +72,7 @@ def _decode(body: bytes, media: str, named: str = "") -> EditableText:
     raise BadRequest("this body is not text, so it is edited as a file")
 
 
-def readable_text(body: Mapping[str, Any]) -> str:
+def readable_text(body: BodyJson) -> str:
     """A body of a response as text, in its likely encoding; base64 when it is not text."""
     if "text" in body:
         return str(body["text"])
@@ -123,6 +128,6 @@ def _count_equal(old: Sequence[str], new: Sequence[str]) -> int:
     return next((number for number, (was, now) in pairs if was != now), min(len(old), len(new)))
 
 
-def release_body(item: Mapping[str, Any]) -> Any:
+def release_body(item: HeldDetails) -> BodyJson | None:
     """The body that a release sends, from the details of an item: the edited one, else the sent or received one."""
     return item["edited"] or (item["failing"] if item["kind"] == "delivery" else item["original"])

@@ -86,6 +86,20 @@ class MessageList(TypedDict):
     messages: NewestFirst[MessageJson]
 
 
+class LeafJson(TypedDict):
+    text: str
+    true: bool
+
+
+class DecidedCase(TypedDict):
+    """A `CaseDecision` in a response."""
+
+    case: str
+    true: bool
+    leaves: list[LeafJson]
+    missing: str
+
+
 class MessageEdit(TypedDict):
     at: Listed[str]
     by: str
@@ -104,7 +118,7 @@ class MessageDetails(WaitingMessage, WithNext):
     source: dict[str, object]
     table: str
     trace: dict[str, object]
-    cases: list[dict[str, object]]
+    cases: list[DecidedCase]
     parent: str | None
     parts: dict[str, int]
     handed: list[MessageJson]

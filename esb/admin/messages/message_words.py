@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from esb.redaction import one_line, printable
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_view import DecidedCase, MessageDetails
+    from esb.admin.messages.step_view import ExplanationJson
+    from esb.admin.serializers import AttemptJson
+
 
 MAX_NAMED_IDS = 100
 """Ids in one request for names. They must fit into its address."""
@@ -19,20 +25,20 @@ _DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
 """Decisions that are not printed, or are printed in another form."""
 
 
-def left_out_parts(message: Mapping[str, Any]) -> list[str]:
+def left_out_parts(message: MessageDetails) -> list[str]:
     """The parts that a source has received with a message and has left out, each with its reason. A user without the
     right to see them gets one mask."""
     parts = message["source"].get("left_out") if message["made"] == "source" else None
     return [printable(str(part)) for part in (parts if isinstance(parts, list) else [parts] if parts else [])]
 
 
-def format_failure(attempt: Any, target: str) -> str:
+def format_failure(attempt: AttemptJson, target: str) -> str:
     """`transient D410`, with the member that was tried for a target with members."""
     member = attempt["place"].removeprefix("target.")
     return f"{attempt['class']} {attempt['code']}{f' at {member}' if member not in ('', target) else ''}"
 
 
-def format_outcome(response: Any) -> str:
+def format_outcome(response: ExplanationJson) -> str:
     """The recipients of the message, or its final state with the reason."""
     words = {"delivery": "", "route": "route ", "topic": "topic "}
     to = [words[line["kind"]] + line["name"] for line in response["lines"] if line["kind"] in words and line["taken"]]
@@ -41,7 +47,7 @@ def format_outcome(response: Any) -> str:
     return " ".join(filter(None, (response["state"], response["code"], printable(response["reason"]))))
 
 
-def format_case(case: Any) -> str:
+def format_case(case: DecidedCase) -> str:
     """Explains the result of a case from the stored decision."""
     leaves = [f"{leaf['text']} is {'true' if leaf['true'] else 'false'}" for leaf in case["leaves"]]
     return f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"

@@ -92,7 +92,7 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
     return {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
 
 
-def single_hit(response: Mapping[str, Any]) -> str | None:
+def single_hit(response: SearchResult) -> str | None:
     """The id of the one message that a search has found by its id, a key or its whole file name; else None."""
     is_certain = not any(response.get(name) for name in ("incomplete", "before", "absent", "alone"))
     found = response["found"]

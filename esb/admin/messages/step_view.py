@@ -105,10 +105,22 @@ class OutputJson(TypedDict):
     body: BodyJson | None
 
 
+class LineJson(TypedDict):
+    """An `ExplainLine` in a response."""
+
+    kind: str
+    name: str
+    text: str
+    taken: bool
+    marked: bool
+    decided: bool
+    sides: list[list[str]]
+
+
 class ExplanationJson(TypedDict):
     """An `Explanation` in a response. The optional fields come with the outputs of the steps."""
 
-    lines: Annotated[list[dict[str, object]], itemgetter(0)]
+    lines: Annotated[list[LineJson], itemgetter(0)]
     state: str
     reason: str
     key: str | None

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any, Final, Literal
+from collections.abc import Collection, Iterator, Sequence
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 from msgspec import Struct
+
+from esb.admin.api.merge_responses import gaps_of
+
+if TYPE_CHECKING:
+    from esb.admin.messages.waiting_reasons import HaltJson
+    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.serializers import ProblemJson
+
 
 Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
@@ -18,8 +27,6 @@ _HELD_WORDS: Final = {
 }
 """For each kind: the words on the page, and in the terminal."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
-
-Status = Mapping[str, Any]
 
 
 class Incident(Struct, frozen=True):
@@ -37,13 +44,13 @@ class Incident(Struct, frozen=True):
     line: str = ""
     held: str = ""
 
-    def concerns(self, route: Status) -> bool:
+    def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
         kind, _, name = self.component.partition(".")
         return name in route.get("to", ()) if kind == "target" else bool(name.partition(".")[0] == route["name"])
 
 
-def find_incidents(status: Status) -> list[Incident]:
+def find_incidents(status: BusStatus) -> list[Incident]:
     """All incidents of a status. One cause may have several."""
     return [
         *_of_bus(status),
@@ -54,7 +61,7 @@ def find_incidents(status: Status) -> list[Incident]:
     ]
 
 
-def list_incidents(status: Status) -> list[Incident]:
+def list_incidents(status: BusStatus) -> list[Incident]:
     """The incidents for the page: the worst first, and without repeats."""
     found = _of_targets_and_routes(status)
     first = {item.component: item for item in reversed(found) if item.severity == "failing"}
@@ -65,19 +72,19 @@ def list_incidents(status: Status) -> list[Incident]:
     return sorted(everything, key=lambda item: SEVERITIES.index(item.severity))
 
 
-def restore_reasons(status: Status) -> set[str]:
+def restore_reasons(status: BusStatus) -> set[str]:
     """The reasons with which a restore has paused routes and targets. Each worker has its own."""
     reasons = {item["reason"] for item in status["problems"] if item["component"] == "restore"}
     reasons |= {item["paused"] for item in status["targets"] if halt_kind(item) == "restore"}
     return {reason.removesuffix(_UNTIL_RESUMED) for reason in reasons}
 
 
-def is_paused_on_purpose(target: Status) -> bool:
+def is_paused_on_purpose(target: TargetStatus) -> bool:
     """Whether a person, the configuration or a window has paused the target."""
     return halt_kind(target) in _INTENDED_HALTS
 
 
-def _is_paused_by_bus(target: Status) -> bool:
+def _is_paused_by_bus(target: TargetStatus) -> bool:
     """Whether the bus itself has paused the target."""
     return halt_kind(target) in ("bus", "probed")
 
@@ -87,15 +94,15 @@ def component_name(component: str) -> str:
     return "configuration" if component == "table" else component
 
 
-def describe_members(problem: Status) -> str:
+def describe_members(problem: ProblemJson) -> str:
     """The workers or nodes that have a problem; "" for a single bus. A count in its reason is not their total."""
     members = problem.get("at", "")
     return f"at {'each of ' if ', ' in members else ''}{members}" if members else ""
 
 
-def halt_kind(target: Status) -> str:
+def halt_kind(target: TargetStatus) -> str:
     """The kind of a target's halt; "" while it gets deliveries."""
-    return str(target["halt"]["kind"]) if target.get("halt") else ""
+    return halt["kind"] if (halt := target.get("halt")) else ""
 
 
 def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
@@ -104,7 +111,7 @@ def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
     return any(item.component == problem.component and reason in item.reason for item in incidents)
 
 
-def _of_problems(status: Status) -> Iterator[Incident]:
+def _of_problems(status: BusStatus) -> Iterator[Incident]:
     paused = {f"target.{item['name']}" for item in status["targets"] if _is_paused_by_bus(item)}
     restored = {f"paused: {reason}" for reason in restore_reasons(status)}
     for problem in status["problems"]:
@@ -123,7 +130,7 @@ def _severity_of(state: str) -> Severity:
     return "failing" if state == "down" else "attention"
 
 
-def _of_alerts(status: Status, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
+def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
     """The open incidents of `[alert.*]`, except incidents whose cause is `shown` as a component with a severity."""
     for item in status.get("alerts", ()):
         component = (
@@ -134,11 +141,17 @@ def _of_alerts(status: Status, shown: Collection[tuple[str, str]] = ()) -> Itera
             reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
             line = f"incident {item['name']} since {item['since']}: {item['summary']}{notified}"
             yield Incident(
-                item["severity"], item["subject"], item["summary"], reason, item["command"], item["since"], line
+                cast(Severity, item["severity"]),
+                item["subject"],
+                item["summary"],
+                reason,
+                item["command"],
+                item["since"],
+                line,
             )
 
 
-def _of_bus(status: Status) -> Iterator[Incident]:
+def _of_bus(status: BusStatus) -> Iterator[Incident]:
     if not status.get("running", True):
         yield Incident("failing", "bus", "The bus is stopped", "These figures are from its store.", "esb run")
     elif not status.get("accepting", True):
@@ -152,53 +165,52 @@ def _of_bus(status: Status) -> Iterator[Incident]:
         yield Incident("attention", "log", f"{lost} log lines could not be written", line=line)
 
 
-def _of_group(status: Status) -> Iterator[Incident]:
+def _of_group(status: BusStatus) -> Iterator[Incident]:
     """A missing broker or member has no line here: every command names it."""
     if status.get("alone"):
         yield Incident("failing", "broker", "The broker is not available", "Other nodes are not shown.", "esb nodes")
-    for item in status.get("absent") or ():
+    for item in gaps_of(status).get("absent") or ():
         what = {"stopped": "was stopped", "refused": "could not reply"}.get(item["state"], "does not respond")
         yield Incident(
             "paused" if item["state"] == "stopped" else "failing", "nodes", f"{item['name']} {what}",
             "Its messages and targets are not shown here.", "esb nodes", item["since"],
         )  # fmt: skip
     nodes_of_config: dict[str, list[str]] = {}
-    for item in status["nodes"]:
-        if item.get("table"):
-            nodes_of_config.setdefault(item["table"][:12], []).append(item["name"])
+    for node in status["nodes"]:
+        if node.get("table"):
+            nodes_of_config.setdefault(node["table"][:12], []).append(node["name"])
     if len(nodes_of_config) > 1:
         text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
         line = f"the nodes run different configurations: {text}"
         yield Incident("attention", "nodes", "The nodes run different configurations", command="esb nodes", line=line)
 
 
-def _of_targets_and_routes(status: Status) -> list[Incident]:
+def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
     of_targets = [item for target in status["targets"] for item in _of_target(target, status["problems"])]
     return [*of_targets, *_of_routes(status)]
 
 
-def _of_target(target: Status, problems: Sequence[Status]) -> Iterator[Incident]:
+def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterator[Incident]:
     name, halt = target["name"], target.get("halt")
     component = f"target.{name}"
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         yield Incident("paused", component, f"Target {name} is paused", halt["why"], halt["type"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
-        title, line = f"Target {name} gets nothing", _halt_line(target, problems)
+        title, line = f"Target {name} gets nothing", _halt_line(target, halt, problems)
         yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line)
     if error := target.get("failing"):
         retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
         line = f"{component} fails: {error}{retrying}"
         yield Incident("failing", component, f"Target {name} fails", error, f"esb waiting --target {name}", line=line)
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
-        if target[kind]:
-            what, command = f"has {words}: {target[kind]}", f"esb {kind} list --target {name}"
+        if count := target.get(kind):
+            what, command = f"has {words}: {count}", f"esb {kind} list --target {name}"
             yield Incident(
                 "attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}", held=kind
             )
 
 
-def _halt_line(target: Status, problems: Sequence[Status]) -> str:
-    halt = target["halt"]
+def _halt_line(target: TargetStatus, halt: HaltJson, problems: Sequence[ProblemJson]) -> str:
     if _is_paused_by_bus(target):
         times = [f"since {halt['since']}"] if halt["since"] else []
         times += [f"next attempt at {halt['until']}"] if halt["until"] else []
@@ -210,14 +222,14 @@ def _halt_line(target: Status, problems: Sequence[Status]) -> str:
     return "" if is_reported else f"target.{target['name']} gets nothing: {halt['why']}"
 
 
-def _of_routes(status: Status) -> Iterator[Incident]:
+def _of_routes(status: BusStatus) -> Iterator[Incident]:
     for held in status.get("held", ()):
         name = held["name"]
         for kind, (on_page, in_terminal) in _HELD_WORDS.items():
-            if held.get(kind):
+            if count := held.get(kind):
                 yield Incident(
-                    "attention", f"route.{name}", f"Route {name} has {on_page}: {held[kind]}",
-                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {held[kind]}", held=kind,
+                    "attention", f"route.{name}", f"Route {name} has {on_page}: {count}",
+                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {count}", held=kind,
                 )  # fmt: skip
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import cache, partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter, Histogram, Metric, Summary, generate_latest
 
-from esb.admin.monitoring.incidents import Status
 from esb.admin.monitoring.status_gauges import status_gauges
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
+
 
 BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600)
 
@@ -85,7 +88,7 @@ class Metrics:
     def stalled(self, name: str, seconds: float, /) -> None:
         self._stalls.labels(printable(name)).observe(seconds)
 
-    def render(self, status: Status, gauges: Iterable[Metric] = ()) -> bytes:
+    def render(self, status: BusStatus, gauges: Iterable[Metric] = ()) -> bytes:
         """The counters, the gauges of a status, and further gauges, in the text format."""
         return write_metrics([*self.registry.collect(), *status_gauges(status), *gauges])
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from math import inf
 from time import time
-from typing import Final
+from typing import Any, Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from esb.admin.monitoring.incidents import Status, find_incidents
+from esb.admin.monitoring.incidents import find_incidents
+from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+from esb.admin.monitoring.source_lag import SourceLag
+from esb.admin.monitoring.status import BusStatus
 from esb.redaction import printable
 
 _HELD: Final = {
@@ -34,7 +37,7 @@ def problem_gauge(components: Iterable[str]) -> Metric:
     return gauge("esb_problem", about, ["component"], [((printable(name),), 1) for name in components])
 
 
-def status_gauges(status: Status) -> Iterator[Metric]:
+def status_gauges(status: BusStatus) -> Iterator[Metric]:
     """The gauges of one status."""
     yield from _of_targets(status["targets"])
     yield from _of_routes(status["routes"], status.get("held", ()))
@@ -43,11 +46,11 @@ def status_gauges(status: Status) -> Iterator[Metric]:
     yield from _of_trials(status)
 
 
-def _by_name(name: str, about: str, label: str, items: Sequence[Status], key: str) -> Metric:
+def _by_name(name: str, about: str, label: str, items: Sequence[Mapping[str, Any]], key: str) -> Metric:
     return gauge(name, about, [label], [((item["name"],), item[key]) for item in items if item[key] is not None])
 
 
-def _of_targets(targets: Sequence[Status]) -> Iterator[Metric]:
+def _of_targets(targets: Sequence[TargetStatus]) -> Iterator[Metric]:
     yield _by_name("esb_outbox_depth", "Waiting deliveries, with the reasons", "target", targets, "waiting")
     ages = [((item["name"],), _age_s(item["oldest"])) for item in targets]
     yield gauge("esb_outbox_oldest_seconds", "Age of the oldest waiting delivery", ["target"], ages)
@@ -59,7 +62,7 @@ def _age_s(at: str | None) -> float:
     return 0.0 if at is None else max(time() - datetime.fromisoformat(at).timestamp(), 0.0)
 
 
-def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Metric]:
+def _of_routes(routes: Sequence[RouteStatus], held: Sequence[Mapping[str, Any]]) -> Iterator[Metric]:
     """Each route has its gauges from the start, so that an alert sees the first message as an increase."""
     counts = {**{route["name"]: {} for route in routes}, **{item["name"]: item for item in held}}
     for kind, (name, about) in _HELD.items():
@@ -71,7 +74,7 @@ def _of_routes(routes: Sequence[Status], held: Sequence[Status]) -> Iterator[Met
     yield gauge("esb_repaired", "Messages with a repaired field", ["route", "field"], repaired)
 
 
-def _of_sources(lags: Sequence[Status]) -> Iterator[Metric]:
+def _of_sources(lags: Sequence[SourceLag]) -> Iterator[Metric]:
     """A lag that is unknown has no sample. A worker that has not asked has none at all."""
     yield _by_name("esb_source_lag", "Messages that wait at the broker of a source", "source", lags, "lag")
     known = [item for item in lags if item["lag"] is not None]
@@ -81,13 +84,13 @@ def _of_sources(lags: Sequence[Status]) -> Iterator[Metric]:
     yield gauge("esb_source_lag_unknown", "1 for a source whose broker does not give its lag", ["source"], failed)
 
 
-def _of_bus(status: Status) -> Iterator[Metric]:
-    for name, about, key in (
-        ("esb_log_lines_lost", "Log lines that could not be written", "log_lines_lost"),
-        ("esb_disk_free_bytes", "Bytes left on the disk of the store", "disk_free"),
-        ("esb_queues_gone", "Queues that were deleted at the broker since the start", "queues_gone"),
+def _of_bus(status: BusStatus) -> Iterator[Metric]:
+    for name, about, value in (
+        ("esb_log_lines_lost", "Log lines that could not be written", status["log_lines_lost"]),
+        ("esb_disk_free_bytes", "Bytes left on the disk of the store", status["disk_free"]),
+        ("esb_queues_gone", "Queues that were deleted at the broker since the start", status["queues_gone"]),
     ):
-        yield gauge(name, about, [], [((), status[key])])
+        yield gauge(name, about, [], [((), value)])
     yield problem_gauge(item.component for item in find_incidents(status) if item.severity != "paused")
     subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")
@@ -97,12 +100,12 @@ def _of_bus(status: Status) -> Iterator[Metric]:
     yield _by_name("esb_probe", "1 for a probe whose last run passed, else 0", "probe", status["probes"], "ok")
 
 
-def _of_trials(status: Status) -> Iterator[Metric]:
-    trials = [status["canary"]] if status.get("canary") else []
+def _of_trials(status: BusStatus) -> Iterator[Metric]:
+    trials = [canary] if (canary := status.get("canary")) else []
     states = [((trial["state"],), 1) for trial in trials]
     yield gauge("esb_canary", "1 for the state of the tested configuration", ["state"], states)
     tried = [((outcome,), trial[outcome]) for trial in trials for outcome in ("same", "fails", "differ", "missed")]
     yield gauge("esb_canary_messages", "Messages that the tested configuration planned too", ["outcome"], tried)
-    outcomes = ("alike", "differ", "missed")
+    outcomes: Final = ("alike", "differ", "missed")
     compared = [((item["name"], outcome), item[outcome]) for item in status["compared"] for outcome in outcomes]
     yield gauge("esb_compared", "Compared responses of a new and an old target", ["target", "outcome"], compared)

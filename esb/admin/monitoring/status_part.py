@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import BusStatus
 from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
-
-    from esb.admin.monitoring.incidents import Status
 
 
 async def _no_fields(control: ControlBus) -> Mapping[str, object]:
@@ -29,7 +28,7 @@ async def _no_names(control: ControlBus) -> Mapping[str, list[str]]:
     return {}
 
 
-async def _no_gauges(control: ControlBus, status: Status) -> Iterable[Metric]:
+async def _no_gauges(control: ControlBus, status: BusStatus) -> Iterable[Metric]:
     return ()
 
 
@@ -46,5 +45,5 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Problems with which the bus stays ready."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names
     """Lists for `Summary`, in the place of its empty ones."""
-    gauges: Callable[[ControlBus, Status], Awaitable[Iterable[Metric]]] = _no_gauges
+    gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_gauges
     """Further gauges for one scrape of `/metrics`."""

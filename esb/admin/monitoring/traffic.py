@@ -11,10 +11,7 @@ from typing import Any, NotRequired, TypedDict
 
 from msgspec.structs import replace
 
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-)
+from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
@@ -28,7 +25,7 @@ from esb.engine.store.outbox.accounting import HOUR_S
 from esb.message.masking import mask
 
 
-class Rates(TypedDict):
+class RatesJson(TypedDict):
     last_minute: int
     attempts: int
     failures: int
@@ -38,7 +35,7 @@ class Rates(TypedDict):
     minutes: NotRequired[dict[str, int]]
 
 
-class NamedRates(Rates):
+class NamedRates(RatesJson):
     name: Identity[str]
 
 
@@ -62,7 +59,7 @@ class GraphJson(TypedDict):
     endings: list[Ending]
 
 
-Figures = defaultdict[Any, Rates]
+Figures = defaultdict[Any, RatesJson]
 
 
 async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:

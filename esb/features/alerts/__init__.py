@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from esb.admin.control_bus import ControlBus
     from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.incidents import Status
+    from esb.admin.monitoring.status import BusStatus
     from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart
@@ -55,7 +55,7 @@ def esb_status() -> StatusPart:
     return StatusPart(fields=read_status_fields, problems=channel_problems, names=read_open_names, gauges=_read_gauges)
 
 
-async def _read_gauges(control: ControlBus, status: Status) -> Iterable[Metric]:
+async def _read_gauges(control: ControlBus, status: BusStatus) -> Iterable[Metric]:
     from esb.features.alerts.gauges import alarm_gauges, read_details
 
     return alarm_gauges(status, await read_details(control))

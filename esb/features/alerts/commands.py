@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,6 +11,9 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.features.alerts.endpoints import AlertList, ChannelTested
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb alerts --all")
@@ -22,10 +25,11 @@ def alerts(context: click.Context, everything: bool, file: Path | None, as_json:
     """List the open incidents of the alerts, and who was notified."""
     context.obj = file
     if context.invoked_subcommand is None:
-        print_response(call_api(file, "GET", "/alerts", {"all": "1"} if everything else {}), as_json, _print_incidents)
+        response: AlertList = call_api(file, "GET", "/alerts", {"all": "1"} if everything else {})
+        print_response(response, as_json, _print_incidents)
 
 
-def _print_incidents(response: Any) -> None:
+def _print_incidents(response: AlertList) -> None:
     incidents = response["incidents"]
     if not incidents:
         print_line("no incident is open" if response["watched"] else "the configuration has no [alert.NAME]", err=True)
@@ -50,7 +54,7 @@ def _print_incidents(response: Any) -> None:
 @click.pass_context
 def send_test(context: click.Context, channel: str, file: Path | None, as_json: bool) -> None:
     """Let the running bus send a test notification to one `[notify.NAME]`. Exits with 1 when it is not accepted."""
-    response = call_api(file or context.obj, "POST", "/alerts/test", {"channel": channel})
+    response: ChannelTested = call_api(file or context.obj, "POST", "/alerts/test", {"channel": channel})
     print_response(response, as_json, lambda item: print_line(f"notify.{item['channel']}: {item['said']}"))
     if not response["ok"]:
         raise CommandError("S720 the notification was not sent", 1)

@@ -11,7 +11,9 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.admin.messages.waiting_reasons import code_title
-from esb.admin.monitoring.incidents import Status, halt_kind, is_paused_on_purpose, list_incidents
+from esb.admin.monitoring.incidents import halt_kind, is_paused_on_purpose, list_incidents
+from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+from esb.admin.monitoring.status import BusStatus, HeldCounts
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
@@ -34,7 +36,7 @@ class Observation(Struct, frozen=True):
     """The bus at one moment, over all workers and nodes that respond."""
 
     config: Config
-    status: Status
+    status: BusStatus
     figures: Mapping[str, Any]
     trends: Trends
     now: float
@@ -138,7 +140,7 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
             yield item
 
 
-def _check_down(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
+def _check_down(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
     """A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may
     have the deliveries that fail."""
     name, halt = target["name"], target.get("halt")
@@ -178,7 +180,7 @@ def _check_errors(spec: AlertSpec, name: str, seen: Observation) -> Iterator[Res
         yield Undecided(f"target.{name}", "errors")
 
 
-def _check_age(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[Result]:
+def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
     """Deliveries wait on purpose for a window, but a pause by a person may have been forgotten."""
     name, oldest = target["name"], target["oldest"]
     if spec.age is None:
@@ -191,7 +193,7 @@ def _check_age(spec: AlertSpec, target: Status, seen: Observation) -> Iterator[R
         yield Undecided(f"target.{name}", "age")
 
 
-def _check_held(spec: AlertSpec, scope: str, counts: Status, seen: Observation) -> Iterator[Result]:
+def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
     name = counts["name"]
     for kind, word in _HELD:
         limit, count = getattr(spec, kind), counts.get(word, 0)
@@ -210,7 +212,7 @@ def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:
     return alert.hours or (windows.pop() if len(windows) == 1 else None)
 
 
-def _check_silence(alert: Alert, route: Status, seen: Observation) -> Iterator[Result]:
+def _check_silence(alert: Alert, route: RouteStatus, seen: Observation) -> Iterator[Result]:
     name, limit = route["name"], alert.spec.silent
     if limit is None or seen.config.routes[name].off:
         return
@@ -245,17 +247,18 @@ def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Resul
         return
     zone = bus_time_zone(seen.config)
     is_closed = all(item.window is not None and not item.window.is_open(seen.now, zone) for item in config.sources)
-    for key, command in (("lags", "esb sources"), ("subscriptions", "esb topics")):
-        for item in (item for item in seen.status.get(key, ()) if item["route"] == route):
+    lags, subscriptions = seen.status.get("lags", []), seen.status.get("subscriptions", [])
+    for items, command in ((lags, "esb sources"), (subscriptions, "esb topics")):
+        for item in (item for item in items if item["route"] == route):
             is_behind = item["lag"] is not None and item["lag"] >= spec.lag
             if (is_behind or item.get("error")) and not is_closed:
                 lag = f"has a lag of {item['lag']} messages" if is_behind else "cannot read its lag"
                 yield Symptom(subject, "lag", f"Route {route} {lag}", command, page)
-            elif is_behind or item["lag"] is None or (seen.is_partial and key == "subscriptions"):
+            elif is_behind or item["lag"] is None or (seen.is_partial and items is subscriptions):
                 yield Undecided(subject, "lag")
 
 
-def _check_volume(alert: Alert, route: Status, counts: Mapping[str, int], seen: Observation) -> Iterator[Result]:
+def _check_volume(alert: Alert, route: RouteStatus, counts: Mapping[str, int], seen: Observation) -> Iterator[Result]:
     """Compares the last full hour with the median of the same hour in earlier weeks. Closed hours are not compared. A
     quiet hour does not show that a feed is back."""
     name, spec, zone = route["name"], alert.spec, bus_time_zone(seen.config)
@@ -293,7 +296,7 @@ def _check_refused_logins(spec: AlertSpec, route: str, seen: Observation) -> Ite
         yield Undecided(f"login.{route}", "refused_logins")
 
 
-def _check_review(spec: AlertSpec, route: Status) -> Iterator[Result]:
+def _check_review(spec: AlertSpec, route: RouteStatus) -> Iterator[Result]:
     name = route["name"]
     if spec.review and route.get("review_overdue"):
         title = f"The review of route {name} was due on {route['review_by']}"
@@ -325,10 +328,10 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
     yield Symptom("store", "disk", title, "esb doctor", "/ui/system")
 
 
-def _list_problems(status: Status) -> Iterator[Symptom]:
+def _list_problems(status: BusStatus) -> Iterator[Symptom]:
     """The problems of the status, without their reasons: a reason may repeat a part of a message."""
     without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
-    for item in list_incidents({**status, "alerts": ()}):
+    for item in list_incidents({**status, "alerts": []}):
         command = item.command or "esb status"
         if item.severity == "attention":
             yield Symptom(item.component, "notice", item.title, command)

@@ -10,7 +10,9 @@ from msgspec import Struct
 from prometheus_client import Metric
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.incidents import Status, is_paused_on_purpose
+from esb.admin.monitoring.incidents import is_paused_on_purpose
+from esb.admin.monitoring.part_status import RouteStatus
+from esb.admin.monitoring.status import BusStatus
 from esb.admin.monitoring.status_gauges import gauge
 from esb.admin.store.dead_letter_queries import count_held_deliveries
 from esb.admin.store.route_figures import read_oldest_open
@@ -35,7 +37,7 @@ async def read_details(control: ControlBus) -> Details:
     return Details(held, await read_certificates(control), oldest)
 
 
-def alarm_gauges(status: Status, details: Details) -> Iterator[Metric]:
+def alarm_gauges(status: BusStatus, details: Details) -> Iterator[Metric]:
     """The gauges of one scrape."""
     yield from _of_targets(status, details)
     yield from _of_routes(status["routes"], details.oldest)
@@ -45,7 +47,7 @@ def alarm_gauges(status: Status, details: Details) -> Iterator[Metric]:
     yield _gauge("esb_incident", "1 for each open incident of the alerts", ["subject", "condition"], incidents)
 
 
-def _of_targets(status: Status, details: Details) -> Iterator[Metric]:
+def _of_targets(status: BusStatus, details: Details) -> Iterator[Metric]:
     targets = status["targets"]
     down = (
         ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
@@ -61,7 +63,7 @@ def _of_targets(status: Status, details: Details) -> Iterator[Metric]:
     yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 
 
-def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterator[Metric]:
+def _of_routes(routes: Sequence[RouteStatus], oldest: Mapping[str, float]) -> Iterator[Metric]:
     now = time()
     ages = (((item["name"],), max(now - oldest.get(item["name"], now), 0)) for item in routes)
     yield _gauge("esb_route_oldest_seconds", "Age of the oldest open message of a route", ["route"], ages)
@@ -70,7 +72,7 @@ def _of_routes(routes: Sequence[Status], oldest: Mapping[str, float]) -> Iterato
     overdue = (((item["name"],), bool(item.get("review_overdue"))) for item in routes)
     yield _gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
     keys = ("owner", "contact", "runbook")
-    contacts = (((item["name"], *(item.get(key, "") for key in keys)), 1) for item in routes)
+    contacts = (((item["name"], *(str(item.get(key, "")) for key in keys)), 1) for item in routes)
     yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
 
 

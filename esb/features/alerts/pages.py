@@ -6,12 +6,13 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.features.alerts.endpoints import AlertList
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.visit import Count, MenuEntry, Visit
 
 
 async def list_alerts(visit: Visit) -> web.Response:
-    return visit.render("alerts/list.html", found=await visit.get("/alerts", all="1"))
+    return visit.render("alerts/list.html", found=await visit.get(AlertList, "/alerts", all="1"))
 
 
 PAGE_PART: Final = PagePart(

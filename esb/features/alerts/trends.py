@@ -9,7 +9,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.admin.monitoring.incidents import Status
+from esb.admin.api.merge_responses import gaps_of
+from esb.admin.monitoring.part_status import RouteStatus
+from esb.admin.monitoring.status import BusStatus
 from esb.engine.store.outbox.accounting import HOUR_S
 
 
@@ -33,12 +35,12 @@ class Trends:
         self._refusals: dict[str, int] | None = None
         self._refusal_steps: deque[tuple[float, str, int]] = deque()
 
-    def add(self, status: Status, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
+    def add(self, status: BusStatus, figures: Mapping[str, Any], now: float, keep_s: float) -> None:
         """Records one check. Totals jump when a member leaves or returns; such a step is not counted."""
         self._started = now if self._started is None else self._started
         failed = {item["name"]: item["count"] for item in figures["failed"]}
         totals = {item["name"]: Attempts(failed.get(item["name"], 0), item["delivered"]) for item in status["targets"]}
-        absent = sorted(item["name"] for answer in (status, figures) for item in answer.get("absent") or ())
+        absent = sorted(item["name"] for answer in (status, figures) for item in gaps_of(answer).get("absent") or ())
         self._steps = {name: self._steps.get(name, deque()) for name in totals}
         for name, steps in self._steps.items():
             total, before = totals[name], self._totals.get(name)
@@ -65,11 +67,11 @@ class Trends:
         """The logins that a route has refused in the last seconds."""
         return sum(count for at, name, count in self._refusal_steps if name == route and at > now - seconds)
 
-    def _shows_message(self, route: Status) -> bool:
+    def _shows_message(self, route: RouteStatus) -> bool:
         before = self._last.get(route["name"])
         return bool(route.get("last")) or (before is not None and route["accepted"] > before[0])
 
-    def _find_last(self, route: Status, now: float) -> tuple[int, float]:
+    def _find_last(self, route: RouteStatus, now: float) -> tuple[int, float]:
         """The store may know only the hour. The time then counts from the end of it, or from the check that saw the
         count change. A route without any message counts from the first check."""
         accepted, last = self._last.get(route["name"], (-1, 0.0))
@@ -95,7 +97,7 @@ class Trends:
         return route in self._exact
 
 
-def latest_message_time(route: Status, now: float) -> float | None:
+def latest_message_time(route: RouteStatus, now: float) -> float | None:
     """The latest time at which a route of the status can have had its last message; None when it never had one."""
     spans = ((route.get("last"), 0), (route.get("last_hour"), HOUR_S))
     return max((min(datetime.fromisoformat(at).timestamp() + span, now) for at, span in spans if at), default=None)

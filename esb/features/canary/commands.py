@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,6 +13,9 @@ from esb.cli.output import print_next, print_response
 from esb.cli.plan import print_impact
 from esb.cli.terminal import print_line
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.features.canary.endpoints import CanaryState, CanaryStatus, NoCanaryStatus
 
 
 @click.group(epilog="Example: esb canary status")
@@ -25,12 +28,12 @@ def canary() -> None:
 @json_option
 def status(file: Path | None, as_json: bool) -> None:
     """Show the state of the trial: different results, sent deliveries, and the reason if it was undone."""
-    response = call_api(file, "GET", "/canary", {}, local=False)
+    response: CanaryStatus | NoCanaryStatus = call_api(file, "GET", "/canary", {}, local=False)
     print_response(response, as_json, _print_trial)
     print_next(response)
 
 
-def _print_trial(response: Any) -> None:
+def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
     if response["state"] == "none":
         print_line("no configuration is on trial")
         return
@@ -69,7 +72,7 @@ def _decision_command(word: str, example: str, about: str) -> click.Command:
     @json_option
     @click.option("--why", "--reason", "why", help="The reason; stored in the journal of actions.")
     def decide(file: Path | None, as_json: bool, why: str | None) -> None:
-        response = call_api(file, "POST", f"/canary/{word}", {"reason": why}, local=False)
+        response: CanaryState = call_api(file, "POST", f"/canary/{word}", {"reason": why}, local=False)
         print_response(
             response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
         )

@@ -7,25 +7,19 @@ from msgspec import to_builtins
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from esb.admin.api.merge_responses import MemberResponse
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.status import CanaryFigures
 from esb.admin.request_parsing import parse_action
-from esb.admin.request_types import (
-    Action,
-    ChangeRequest,
-    SwitchRequest,
-    Withholding,
-)
+from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
 from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.bus import Bus
 from esb.features.canary import queries
 from esb.features.canary.control import start
+from esb.features.canary.evidence import State
 from esb.features.canary.promotion import promote, promote_proven, running_trial
 from esb.features.canary.queries import TargetMessages
 from esb.features.canary.slot import CanarySlot
@@ -48,7 +42,7 @@ class SentMessages(TypedDict):
 
 
 class CanaryStatus(WithNext):
-    state: str
+    state: State
     why: str
     file: str
     table: str

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +13,10 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.admin.serializers import Forgotten
+    from esb.features.cluster.endpoints import NodeList, Reclaimed
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb nodes")
@@ -24,7 +29,7 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     context.obj = file
     if context.invoked_subcommand is not None:
         return
-    response = call_api(file, "GET", "/nodes", local=False)
+    response: NodeList = call_api(file, "GET", "/nodes", local=False)
     rows = [
         [item["name"], item["why"] or item["state"], item["heard"], item["table"][:12], item["id"]]
         for item in with_local_times(response)["nodes"]
@@ -49,7 +54,7 @@ def forget(
 ) -> None:
     """Remove a node from the group that will never come back. Deliveries that are only in its store are lost."""
     request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
-    response = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
+    response: Forgotten = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)
 
@@ -61,7 +66,7 @@ def forget(
 def reclaim(target: str, file: Path | None, as_json: bool) -> None:
     """Send all deliveries again that the broker had for a target, with the same IDs. Use it when the broker has lost
     them. A target that recognizes duplicates ignores repeated deliveries; another one may process them twice."""
-    response = call_api(file, "POST", "/reclaim", {"target": target}, local=False)
+    response: Reclaimed = call_api(file, "POST", "/reclaim", {"target": target}, local=False)
     due = counted(response["reclaimed"], "delivery is", "deliveries are")
     print_response(response, as_json, lambda result: print_line(f"{due} due again"))
     print_next(response)

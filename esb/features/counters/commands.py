@@ -4,7 +4,7 @@ acknowledged."""
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +12,11 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.features.counters.acknowledgements import AcksClosed, AwaitedJson, AwaitedList
+    from esb.features.counters.endpoints import CounterList, CountersConfirmed, CounterSet
+
 
 _REASON_HELP = "The reason; stored in the journal of actions."
 
@@ -26,12 +31,12 @@ def acks(context: click.Context, limit: int, file: Path | None, as_json: bool) -
     context.obj = file
     if context.invoked_subcommand is not None:
         return
-    response = call_api(file, "GET", "/acks", {"limit": limit})
+    response: AwaitedList = call_api(file, "GET", "/acks", {"limit": limit})
     print_response(response, as_json, _print_acks)
     print_next(response)
 
 
-def _print_acks(response: Any) -> None:
+def _print_acks(response: AwaitedList) -> None:
     rows = [
         [item["id"], item["state"], item["title"], item["target"], _messages(item), item["due"], item["reason"]]
         for item in response["acks"]
@@ -39,7 +44,7 @@ def _print_acks(response: Any) -> None:
     print_table(rows, ["id", "state", "what", "target", "message", "due", "reason"])
 
 
-def _messages(item: Any) -> str:
+def _messages(item: AwaitedJson) -> str:
     first, *others = item["messages"]
     return f"{first} and {len(others)} more" if others else str(first)
 
@@ -55,7 +60,9 @@ def close_acks(
     context: click.Context, ids: tuple[str, ...], target: str | None, reason: str, file: Path | None, as_json: bool
 ) -> None:
     """End the problem of interchanges, or the wait for their acknowledgements. Nothing is sent again."""
-    response = call_api(file or context.obj, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason})
+    response: AcksClosed = call_api(
+        file or context.obj, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason}
+    )
     print_response(response, as_json, lambda result: print_line(f"closed: {result['closed']}"))
     print_next(response)
 
@@ -68,10 +75,11 @@ def counters(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the counters with the number that each gives next."""
     context.obj = file
     if context.invoked_subcommand is None:
-        print_response(call_api(file, "GET", "/counters"), as_json, _print_counters)
+        response: CounterList = call_api(file, "GET", "/counters")
+        print_response(response, as_json, _print_counters)
 
 
-def _print_counters(response: Any) -> None:
+def _print_counters(response: CounterList) -> None:
     rows = [
         [item["id"], item["number"], item["changed"], "stopped" if item["stopped"] else "counts"]
         for item in response["counters"]
@@ -97,7 +105,7 @@ def set_counter(
 ) -> None:
     """Set the number that a counter gives next. An unknown name makes a new counter."""
     request = {"name": name, "number": number, "reason": reason, "lower": lower}
-    response = call_api(file or context.obj, "POST", "/counters/set", request)
+    response: CounterSet = call_api(file or context.obj, "POST", "/counters/set", request)
     before = "it is new" if response["before"] is None else f"not {response['before']}"
     print_response(response, as_json, lambda result: print_line(f"{name} gives {number} next; {before}"))
     print_next(response)
@@ -110,7 +118,7 @@ def set_counter(
 @click.pass_context
 def confirm_counters(context: click.Context, reason: str, file: Path | None, as_json: bool) -> None:
     """Let all counters continue as they are. They stop after a restore, or the loss of their node."""
-    response = call_api(file or context.obj, "POST", "/counters/confirm", {"reason": reason})
+    response: CountersConfirmed = call_api(file or context.obj, "POST", "/counters/confirm", {"reason": reason})
     print_response(
         response, as_json, lambda result: print_line(f"stopped counters that continue: {result['confirmed']}")
     )

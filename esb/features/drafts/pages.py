@@ -7,7 +7,12 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.changes.config_versions import Approved
+from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.request_parsing import NotFound
+from esb.features.cluster.endpoints import NodeList
+from esb.features.drafts.applying import AppliedDraft
+from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, DraftSummary
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import url
@@ -25,16 +30,16 @@ async def _read_seen(visit: Visit) -> dict[str, Any]:
 
 
 async def list_drafts(visit: Visit) -> web.Response:
-    return visit.render("drafts/list.html", **await visit.get("/drafts"))
+    return visit.render("drafts/list.html", **await visit.get(DraftList, "/drafts"))
 
 
 async def open_file(visit: Visit) -> web.Response:
-    draft = await visit.post("/drafts/open", file=(await visit.form()).get("file"))
+    draft = await visit.post(DraftSummary, "/drafts/open", file=(await visit.form()).get("file"))
     return visit.redirect(url(HOME, draft["draft"]))
 
 
 async def show_draft(visit: Visit, **values: Any) -> web.Response:
-    draft = await visit.get("/drafts/show", draft=visit.request.match_info["id"])
+    draft = await visit.get(DraftDetails, "/drafts/show", draft=visit.request.match_info["id"])
     name = "drafts/submission.html" if draft["template"] else "drafts/text.html"
     return visit.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
 
@@ -43,12 +48,12 @@ async def save_text(visit: Visit) -> web.Response:
     """Saves, and goes on to the page of the pressed button unless the text has errors."""
     form, seen = await visit.form(), await _read_seen(visit)
     try:
-        await visit.post("/drafts/save", **seen, text=form.get("text"))
+        await visit.post(DraftSummary, "/drafts/save", **seen, text=form.get("text"))
     except Refused as error:
         return await _show_unsaved(visit, form.get("text", ""), error)
     draft = seen["draft"]
     address = {"plan": url(HOME, draft, "plan"), "try": url("/ui/playground", draft=draft)}.get(form.get("next", ""))
-    if address and (await visit.get("/drafts/show", draft=draft))["is_valid"]:
+    if address and (await visit.get(DraftDetails, "/drafts/show", draft=draft))["is_valid"]:
         return visit.redirect(address)
     return visit.redirect(url(HOME, draft))
 
@@ -65,7 +70,7 @@ async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response
 async def _act(visit: Visit, endpoint: str, done: str, address: str = "") -> web.Response:
     seen = await _read_seen(visit)
     try:
-        await visit.post(endpoint, **seen, reason=(await visit.form()).get("reason"))
+        await visit.post(DraftSummary, endpoint, **seen, reason=(await visit.form()).get("reason"))
     except Refused as error:
         return visit.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
     return visit.redirect(address or url(HOME, seen["draft"]), Notice("ok", done))
@@ -85,13 +90,13 @@ async def discard(visit: Visit) -> web.Response:
 
 async def show_form(visit: Visit) -> web.Response:
     draft = visit.request.query.get("draft")
-    return await _render_form(visit, await visit.get("/drafts/show", draft=draft) if draft else {}, {})
+    return await _render_form(visit, await visit.get(DraftDetails, "/drafts/show", draft=draft) if draft else {}, {})
 
 
 async def _render_form(
-    visit: Visit, typed: Mapping[str, Any], errors: Mapping[str, str], **values: Any
+    visit: Visit, typed: Mapping[str, object], errors: Mapping[str, str], **values: Any
 ) -> web.Response:
-    for form in (await visit.get("/drafts"))["templates"]:
+    for form in (await visit.get(DraftList, "/drafts"))["templates"]:
         if form["name"] == visit.request.match_info["name"]:
             return visit.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
     raise NotFound("there is no such form for you")
@@ -106,7 +111,7 @@ async def submit_form(visit: Visit) -> web.Response:
         "fields": fields,
     }
     try:
-        draft = await visit.post("/drafts/submit", template=visit.request.match_info["name"], **typed)
+        draft = await visit.post(DraftSummary, "/drafts/submit", template=visit.request.match_info["name"], **typed)
     except Refused as error:
         if error.status == 403:
             raise
@@ -120,14 +125,16 @@ async def submit_form(visit: Visit) -> web.Response:
 
 async def show_plan(visit: Visit) -> web.Response:
     draft, moves = visit.request.match_info["id"], [item for item in visit.request.query.getall("move", ()) if item]
-    plan = await visit.get("/drafts/plan", draft=draft, move=",".join(moves), last=visit.request.query.get("last"))
+    plan: DraftPlan | PlanErrors = await visit.get(
+        DraftPlan | PlanErrors, "/drafts/plan", draft=draft, move=",".join(moves), last=visit.request.query.get("last")
+    )
     if "errors" in plan:
         return visit.redirect(
             url(HOME, draft), Notice("failing", "There is no plan.", detail="\n".join(plan["errors"]))
         )
     if not plan["hash"]:
         return visit.redirect(url(HOME, draft), Notice("info", "The draft changes nothing that runs."))
-    nodes = [] if visit.refusal("GET", "/nodes") else (await visit.get("/nodes"))["nodes"]
+    nodes = [] if visit.refusal("GET", "/nodes") else (await visit.get(NodeList, "/nodes"))["nodes"]
     config = {"approve": plan["approve"], "approvers": plan["approvers"], "reload": "plan"}
     return render_plan(visit, plan, moves, config=config, nodes=nodes, draft=plan["draft"], command=_no_command)
 
@@ -141,7 +148,7 @@ async def apply(visit: Visit) -> web.Response:
     (form, moves, fields), seen = await read_plan_form(visit), await _read_seen(visit)
     try:
         response = await visit.post(
-            "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form
+            AppliedDraft, "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form
         )
     except Refused as error:
         return visit.redirect(url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error))
@@ -153,7 +160,7 @@ async def apply(visit: Visit) -> web.Response:
 async def sign(visit: Visit) -> web.Response:
     form, moves, fields = await read_plan_form(visit)
     try:
-        response = await visit.post("/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted"))
+        response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted"))
         notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
     except Refused as error:
         notice = describe_refusal("Not signed", error)
@@ -162,7 +169,7 @@ async def sign(visit: Visit) -> web.Response:
 
 async def _count_submissions(visit: Visit) -> int:
     """The filled forms that wait for the approval of this person."""
-    drafts = (await visit.get("/drafts"))["drafts"]
+    drafts = (await visit.get(DraftList, "/drafts"))["drafts"]
     return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
 
 

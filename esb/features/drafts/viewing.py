@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from difflib import unified_diff
-from typing import TypedDict
+from typing import TypedDict, final
 
 from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.changes.plan_main import PlanErrors
@@ -82,6 +82,7 @@ class DraftDetails(DraftSummary):
     is_writable: bool
 
 
+@final
 class DraftPlan(SignedPlan):
     draft: DraftSummary
     approve: int

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
 import click
@@ -15,6 +15,11 @@ from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line
 from esb.cli.waiting_update import can_ask
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.features.erasure.erasing import Exported, Found, Receipt
+    from esb.features.erasure.holding import Holds, Released
+
 
 MAX_ROUNDS: Final = 20
 """Searches in which each store follows the links of the others."""
@@ -30,18 +35,18 @@ def subject() -> None:
     Each command ends with 3 when a worker or node was not reached."""
 
 
-def _find(file: Path | None, subject: str) -> Any:
+def _find(file: Path | None, subject: str) -> Found:
     """The findings of all stores. One store alone has followed its links itself."""
     links: list[str] = []
     for _ in range(MAX_ROUNDS):
-        found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
+        found: Found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
         if len(found["stores"]) == 1 or set(found["links"]) <= set(links):
             return {**found, "links": sorted({*links, *found["links"]})}
         links = sorted({*links, *found["links"]})
     raise CommandError("new messages of the subject keep arriving: try again later", 1)
 
 
-def _require_all(*responses: Mapping[str, Any]) -> None:
+def _require_all(*responses: Mapping[str, object]) -> None:
     """Ends with 3 when a worker or node is missing in one of the responses."""
     if missing := dict.fromkeys(line for response in responses for line in describe_absent(response)):
         raise CommandError("\n".join(["not complete; repeat the command when all can be reached:", *missing]), 3)
@@ -58,7 +63,7 @@ def find(subject: str, file: Path | None, as_json: bool) -> None:
     _require_all(found)
 
 
-def _print_found(found: Any) -> None:
+def _print_found(found: Found) -> None:
     rows = [
         [item["id"], item["route"], item["state"], "shared" if item["shared"] else "own", item["stays"]]
         for item in found["items"]
@@ -70,7 +75,7 @@ def _print_found(found: Any) -> None:
         print_line(f"! the subject is under the legal hold {name}", err=True)
 
 
-def _describe(found: Mapping[str, Any], verb: str, dropped: str) -> list[str]:
+def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
     counts = found["counts"]
     things = [
         counted(counts["messages"], "own message"), counted(counts["shared"], "shared message"),
@@ -100,7 +105,7 @@ def export(subject: str, unmask: str | None, file: Path | None) -> None:
     Messages that have other people's data too are only listed."""
     found = _find(file, subject)
     request = {"subject": subject, "links": found["links"], "unmask": unmask}
-    exported = call_api(file, "POST", "/subject/export", request)
+    exported: Exported = call_api(file, "POST", "/subject/export", request)
     print_json(exported)
     _require_all(found, exported)
 
@@ -125,16 +130,18 @@ def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool
     if not yes:
         _confirm(found)
     request = {"subject": subject, "links": found["links"], "receipt": uuid4().hex[:12], "reason": reason}
-    receipt = call_api(file, "POST", "/subject/erase", request)
+    receipt: Receipt = call_api(file, "POST", "/subject/erase", request)
     missing = list(dict.fromkeys([*describe_absent(found), *describe_absent(receipt)]))
     is_done = not (receipt["counts"]["waiting"] or receipt["not_purged"])
-    print_response({**receipt, "missing": missing, "complete": is_done and not missing}, as_json, _print_receipt)
+    is_complete = is_done and not missing
+    result = {**receipt, "missing": missing, "complete": is_complete}
+    print_response(result, as_json, lambda _: _print_receipt(receipt, missing, is_complete))
     _require_all(found, receipt)
     if not is_done:
         raise CommandError("not complete yet: the running bus finishes it as soon as it can; see esb subject holds", 1)
 
 
-def _confirm(found: Mapping[str, Any]) -> None:
+def _confirm(found: Found) -> None:
     for line in _describe(found, "found", "would be dropped"):
         print_line(line, err=True)
     if not can_ask():
@@ -143,8 +150,8 @@ def _confirm(found: Mapping[str, Any]) -> None:
         raise CommandError("nothing was erased", 1)
 
 
-def _print_receipt(receipt: Any) -> None:
-    state = "complete" if receipt["complete"] else "not complete"
+def _print_receipt(receipt: Receipt, missing: Sequence[str], is_complete: bool) -> None:
+    state = "complete" if is_complete else "not complete"
     print_line(f"receipt {receipt['receipt']}: erasure of a subject by {receipt['key']}, {state}")
     print_line(f"at {receipt['erased_at']} by {receipt['actor']}, in {', '.join(receipt['stores'])}")
     lines = _describe(receipt, "erased", "dropped")
@@ -152,7 +159,7 @@ def _print_receipt(receipt: Any) -> None:
     if receipt["journal_records"]:
         lines.append(f"the value is removed from {counted(receipt['journal_records'], 'record')} of the journal")
     lines += [f"still in the files of {text}" for text in receipt["not_purged"]]
-    lines += ["not reached:", *(f"  {text}" for text in receipt["missing"])]
+    lines += ["not reached:", *(f"  {text}" for text in missing)]
     for line in [*lines, *(f"  {place['name']}: {place['what']}" for place in receipt["not_reached"])]:
         print_line(line)
 
@@ -167,7 +174,7 @@ def _print_receipt(receipt: Any) -> None:
 def hold(subject: str | None, route: str | None, name: str, reason: str, file: Path | None, as_json: bool) -> None:
     """Place a legal hold: no erasure, retention or space limit deletes these messages, nor those that come later."""
     request = {"subject": subject, "route": route, "name": name, "reason": reason}
-    response = call_api(file, "POST", "/subject/hold", request)
+    response: Holds = call_api(file, "POST", "/subject/hold", request)
     _show_holds(response, as_json)
     if subject and not as_json and not any(item["messages"] for item in response["holds"] if item["name"] == name):
         print_line("! the hold covers no message yet: check the value and its capitals with esb subject find", err=True)
@@ -178,18 +185,19 @@ def hold(subject: str | None, route: str | None, name: str, reason: str, file: P
 @table_options
 def holds(file: Path | None, as_json: bool) -> None:
     """List the legal holds, and the erasures that are not complete. Ends with 1 when a store lacks a hold."""
-    _show_holds(call_api(file, "GET", "/subject/holds"), as_json)
+    response: Holds = call_api(file, "GET", "/subject/holds")
+    _show_holds(response, as_json)
 
 
-def _show_holds(response: Any, as_json: bool) -> None:
+def _show_holds(response: Holds, as_json: bool) -> None:
     print_response(response, as_json, _print_holds)
     _require_all(response)
     if partial := [item["name"] for item in response["holds"] if item["stores"] < response["stores"]]:
         raise CommandError(f"a worker or node lacks the hold {', '.join(partial)}: place or release it again", 1)
 
 
-def _print_holds(response: Any) -> None:
-    columns = ("name", "on", "messages", "since", "actor", "why")
+def _print_holds(response: Holds) -> None:
+    columns: Final = ("name", "on", "messages", "since", "actor", "why")
     print_table([[item[name] for name in columns] for item in response["holds"]], [*columns[:4], "who", "why"])
     for item in response["erasures"]:
         waits = counted(item["messages"], "message") if item["messages"] else "the purge of the files"
@@ -203,6 +211,6 @@ def _print_holds(response: Any) -> None:
 @json_option
 def release(hold: str, reason: str, file: Path | None, as_json: bool) -> None:
     """End a legal hold. Retention and waiting erasures then delete its messages."""
-    response = call_api(file, "POST", "/subject/release", {"name": hold, "reason": reason})
+    response: Released = call_api(file, "POST", "/subject/release", {"name": hold, "reason": reason})
     print_response(response, as_json, lambda result: print_line(f"released: {result['released']}"))
     _require_all(response)

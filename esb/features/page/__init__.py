@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from esb.config.model import Config
     from esb.features.page.page_part import PagePart
 
+NEEDS = ("cluster", "counters")
+
 
 @hook
 def esb_serve(app: web.Application, site: Site) -> None:

@@ -9,19 +9,21 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from statistics import fmean
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
+import msgspec
 from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.monitoring.traffic import Ending, GraphJson
+from esb.config.tools.graph import RouteLinks
 from esb.features.page.figures import Overview, Row, State, filter_rows
 from esb.features.page.formats import format_count, format_number, format_percent
 from esb.features.page.overview import parse_paging, read_overview
 from esb.features.page.rendering import url
 from esb.features.page.visit import Visit
 
-Values = Mapping[str, Any]
 Column = Literal["source", "route", "case", "target"]
 
 WIDTH: Final = 1160
@@ -65,7 +67,7 @@ class Drawing(Struct, frozen=True):
     height: float
 
 
-def draw_map(graph: Values, overview: Overview, routes: Sequence[Row]) -> Drawing:
+def draw_map(graph: GraphJson, overview: Overview, routes: Sequence[Row]) -> Drawing:
     """The map of these routes, from the response of `/graph`."""
     sketch = _Sketch(graph, overview, routes)
     for row in routes:
@@ -120,20 +122,20 @@ def _inner_box(column: Column, y: float, name: str) -> Box | None:
 class _Sketch:
     """A map that grows from the top."""
 
-    def __init__(self, graph: Values, overview: Overview, shown: Sequence[Row]) -> None:
+    def __init__(self, graph: GraphJson, overview: Overview, shown: Sequence[Row]) -> None:
         self._overview = overview
-        self._routes = {item["name"]: item for item in graph["routes"]}
+        self._routes = {item.name: item for item in msgspec.convert(graph["routes"], list[RouteLinks])}
         self._targets = {row.name: row for row in overview.targets}
         self._callers: dict[str, list[str]] = {}
-        for item in graph["routes"]:
-            for name in item["to"]:
-                self._callers.setdefault(name, []).append(f"route:{item['name']}")
-        self._endings: dict[str, list[Values]] = {}
-        for item in graph["endings"]:
-            self._endings.setdefault(item["route"], []).append(item)
+        for item in self._routes.values():
+            for name in item.to:
+                self._callers.setdefault(name, []).append(f"route:{item.name}")
+        self._endings: dict[str, list[Ending]] = {}
+        for ending in graph["endings"]:
+            self._endings.setdefault(ending["route"], []).append(ending)
         self._bands: dict[str, list[int]] = {}
         for number, row in enumerate(shown):
-            for name in self._routes.get(row.name, {}).get("to", ()):
+            for name in self._routes[row.name].to if row.name in self._routes else ():
                 self._bands.setdefault(name, []).append(number)
         self._boxes: list[Box] = []
         self._lines: list[Line] = []
@@ -141,13 +143,13 @@ class _Sketch:
         self._bottom: float = _TOP
 
     def add_route(self, row: Row) -> None:
-        links = self._routes.get(row.name, {"sources": [], "to": {}})  # another node may run other routes
-        sources = [*links["sources"], *self._callers.get(f"route:{row.name}", ())]
+        links = self._routes.get(row.name)  # another node may run other routes
+        sources = [*(links.sources if links else ()), *self._callers.get(f"route:{row.name}", ())]
         endings = self._endings.get(row.name, [])
-        cases = self._group_by_case(links["to"])
+        cases = self._group_by_case(links.to if links else {})
         counts: Mapping[Column, int] = {"source": len(sources), "route": 1, "case": len(cases) + len(endings)}
         height = max(count * (COLUMNS[column][2] + _GAP) - _GAP for column, count in counts.items())
-        note, address = _describe(row, row.status["open"]), url("/ui/routes", row.name)
+        note, address = _describe(row, row.route["open"]), url("/ui/routes", row.name)
         route = Box("route", self._bottom + height / 2, row.name, note, address, row.state)
         self._bottom += height + _BAND_GAP
         self._add_sources(route, sources, row.rates.per_minute if len(sources) == 1 else 0)
@@ -187,7 +189,7 @@ class _Sketch:
         }
 
     def _rate(self, route: str, recipient: str) -> int:
-        return int(self._overview.links.get(f"{route} {recipient}", {}).get("last_minute", 0))
+        return link["last_minute"] if (link := self._overview.links.get(f"{route} {recipient}")) else 0
 
     def _add_case(self, route: Box, case: Box, rates: Mapping[str, int]) -> None:
         """A case without a title has no box: the line goes through its place."""
@@ -215,7 +217,7 @@ class _Sketch:
     def _recipient_box(self, name: str, y: float) -> Box:
         if (row := self._targets.get(name)) is None:
             return _inner_box("target", y, name) or Box("target", y, name, symbol="target")
-        return Box("target", y, name, _describe(row, row.status["waiting"]), url("/ui/targets", name), row.state)
+        return Box("target", y, name, _describe(row, row.target["waiting"]), url("/ui/targets", name), row.state)
 
 
 async def show_map(visit: Visit) -> web.Response:
@@ -225,7 +227,7 @@ async def show_map(visit: Visit) -> web.Response:
     paging = parse_paging(query.get("routes", ""), len(routes), ROUTES_OF_PAGE)
     place = {item["name"]: number for number, item in enumerate(overview.status["routes"])}
     shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
-    drawing = draw_map(await visit.get("/graph"), overview, shown)
+    drawing = draw_map(await visit.get(GraphJson, "/graph"), overview, shown)
     return visit.render(
         "map.html", drawing=drawing, width=WIDTH, columns=COLUMNS, text=text, paging=paging, count=len(routes),
         problems=[item for item in overview.problems if item.stops_bus], status=overview.status,

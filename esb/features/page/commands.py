@@ -7,9 +7,8 @@ import logging
 import os
 import time
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict, cast
 
 import click
 
@@ -29,11 +28,18 @@ PIPE_COLUMNS = 200
 """The width of the output where it is no terminal."""
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.held.dead_letter_commands import HeldList
+    from esb.admin.monitoring.status import Accounting, BusStatus
+    from esb.admin.monitoring.traffic import Traffic
 
 log = logging.getLogger("esb")
 
 START_WAIT_S = 5.0
+
+
+class PageLink(TypedDict):
+    link: str
+    minutes: int
 
 
 @click.command(epilog="Example: esb top --once")
@@ -65,10 +71,12 @@ def top(every: float, once: bool, file: Path | None) -> None:
 
 
 def _read_overview(config: Config) -> Overview:
-    get = partial(call_api, config, "GET")
-    status, traffic = get("/status"), get("/traffic")
+    status: BusStatus = call_api(config, "GET", "/status")
+    traffic: Traffic = call_api(config, "GET", "/traffic")
     held = {
-        str(kind): get("/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})["groups"]
+        str(kind): cast(
+            "HeldList", call_api(config, "GET", "/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})
+        )["groups"]
         for kind in KINDS
         if has_held(status, kind)
     }
@@ -77,9 +85,14 @@ def _read_overview(config: Config) -> Overview:
 
 def render_status_file(file: Path | None, status: BusStatus) -> str:
     """HTML with its style sheet and without scripts."""
-    held = {kind: call_api(file, "GET", "/held/{kind}", {"kind": kind}) for kind in ("dead", "parked", "quarantine")}
-    recounted = to_plain({**status, "totals_balance": call_api(file, "GET", "/account")["balanced"]})
-    traffic, now = call_api(file, "GET", "/traffic"), time.time()
+    held = {
+        kind: cast("HeldList", call_api(file, "GET", "/held/{kind}", {"kind": kind}))
+        for kind in ("dead", "parked", "quarantine")
+    }
+    recounted = to_plain(
+        {**status, "totals_balance": cast("Accounting", call_api(file, "GET", "/account"))["balanced"]}
+    )
+    traffic, now = cast("Traffic", call_api(file, "GET", "/traffic")), time.time()
     overview = build_overview(recounted, traffic, {kind: found["groups"] for kind, found in held.items()}, now)
     style = read_static_files()["style.css"].decode()
     return render("status_file.html", now=now, zone=current_zone(), overview=overview, held=held, style=style)
@@ -91,7 +104,7 @@ def render_status_file(file: Path | None, status: BusStatus) -> str:
 def page(file: Path | None, as_json: bool) -> None:
     """Print a link that opens the web page of the running bus with all rights. It works once, within 15 minutes. Only
     the account that runs the bus, and root, get a link; other people sign in as users."""
-    response = call_api(file, "POST", LINK_PATH, local=False, start_timeout=START_WAIT_S)
+    response: PageLink = call_api(file, "POST", LINK_PATH, local=False, start_timeout=START_WAIT_S)
     print_response(response, as_json, lambda result: print_line(result["link"]))
     print_line(_describe_link(response), err=True)
 
@@ -102,10 +115,10 @@ async def announce_page(config: Config) -> None:
         return
     log.info("web page at %s; for a link that signs you in: esb page", page_address(config))
     if os.isatty(2):
-        response = await call_http(config, "POST", LINK_PATH, {"actor": current_user()})
+        response: PageLink = await call_http(config, "POST", LINK_PATH, {"actor": current_user()})
         print_line(f"open the web page: {response['link']}", err=True, colour="green")
         print_line(_describe_link(response), err=True)
 
 
-def _describe_link(response: Any) -> str:
+def _describe_link(response: PageLink) -> str:
     return f"the link works once, within {response['minutes']} minutes; esb page prints a new one"

@@ -13,13 +13,12 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.messages.message_names import MessageNames
 from esb.admin.messages.message_words import batch_ids
+from esb.admin.monitoring.status import Summary
 from esb.features.page.formats import format_number
 from esb.features.page.help import list_error_codes
-from esb.features.page.page_part import (
-    View,
-    list_menu_entries,
-)
+from esb.features.page.page_part import View, list_menu_entries
 from esb.features.page.visit import Refused, Visit
 
 _ANY_CODE: Final = re.compile(r"[A-Z][0-9]{3}\b")
@@ -62,7 +61,7 @@ async def show_complete(view: View, visit: Visit) -> web.Response:
 async def _read_counts(visit: Visit) -> dict[str, int]:
     """No counts while the bus gives none, or a node is silent: the manual must still open."""
     try:
-        summary = await asyncio.wait_for(visit.get("/summary"), COUNTS_TIMEOUT_S)
+        summary = await asyncio.wait_for(visit.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
     except (Refused, TimeoutError):
         return {}
     return {**{kind: len(names) for kind, names in summary["named"].items()}, **summary["held"]}
@@ -87,5 +86,5 @@ async def _name_messages(visit: Visit, html: str) -> str:
     names: dict[str, str] = {}
     with suppress(Refused):
         for ids in batch_ids(_UNNAMED.findall(html)):
-            names |= (await visit.get("/names", ids=ids))["names"]
+            names |= (await visit.get(MessageNames, "/names", ids=ids))["names"]
     return _UNNAMED.sub(lambda found: escape(names.get(found[1], "")) or found[0], html) if names else html

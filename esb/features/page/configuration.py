@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from aiohttp import web
 
-from esb.admin.changes.config_plan import IMPACT_WORDS, MAX_SHOWN, describe_impact, describe_warnings
+from esb.admin.changes.config_plan import IMPACT_WORDS, MAX_SHOWN, PlanHashes, describe_impact, describe_warnings
+from esb.admin.changes.config_versions import Applied, Approved, History
+from esb.admin.changes.config_view import ConfigJson, ConfigText, RollbackChanges
+from esb.admin.changes.plan_main import PlanErrors
+from esb.admin.changes.plan_process import SignedPlan
 from esb.admin.request_parsing import BadRequest
+from esb.features.cluster.endpoints import NodeList
 from esb.features.page.formats import format_count
 from esb.features.page.overview import parse_paging, read_problems_of
 from esb.features.page.rendering import command, url
@@ -22,7 +27,9 @@ SECTIONS_OF_PAGE: Final = 25
 
 async def show_running(visit: Visit) -> web.Response:
     config, history, nodes = await asyncio.gather(
-        visit.get("/config"), visit.get("/history", limit=HISTORY_ROWS), visit.get("/nodes")
+        visit.get(ConfigJson, "/config"),
+        visit.get(History, "/history", limit=HISTORY_ROWS),
+        visit.get(NodeList, "/nodes"),
     )
     problems = [item for item in await read_problems_of(visit, "/ui/config") if item.component == "canary"]
     return visit.render(
@@ -32,9 +39,9 @@ async def show_running(visit: Visit) -> web.Response:
 
 async def show_text(visit: Visit) -> web.Response:
     wanted = visit.request.query.get("filter", "")
-    count = (await visit.get("/config/text", filter=wanted, limit=1))["sections"]
+    count = (await visit.get(ConfigText, "/config/text", filter=wanted, limit=1))["sections"]
     paging = parse_paging(visit.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
-    text = await visit.get("/config/text", filter=wanted, offset=paging.start, limit=paging.size)
+    text = await visit.get(ConfigText, "/config/text", filter=wanted, offset=paging.start, limit=paging.size)
     return visit.render("config_text.html", text=text, wanted=wanted, paging=paging)
 
 
@@ -45,23 +52,27 @@ def _move_words(moves: Iterable[str]) -> list[str]:
 async def show_plan(visit: Visit) -> web.Response:
     moves = [item for item in visit.request.query.getall("move", ()) if item]
     plan, config, nodes = await asyncio.gather(
-        visit.get("/plan", move=",".join(moves), last=visit.request.query.get("last")),
-        visit.get("/config"),
-        visit.get("/nodes"),
+        visit.get(
+            SignedPlan | PlanHashes | PlanErrors, "/plan", move=",".join(moves), last=visit.request.query.get("last")
+        ),
+        visit.get(ConfigJson, "/config"),
+        visit.get(NodeList, "/nodes"),
     )
     return render_plan(visit, plan, moves, config=config, nodes=nodes["nodes"], draft=None)
 
 
-def render_plan(visit: Visit, plan: Mapping[str, Any], moves: list[str], **values: Any) -> web.Response:
+def render_plan(
+    visit: Visit, plan: SignedPlan | PlanHashes | PlanErrors, moves: list[str], **values: Any
+) -> web.Response:
     """The page of a plan, for the files on disk or for a draft."""
-    has_plan = bool(plan.get("hash"))
+    made = cast(SignedPlan, plan) if plan.get("hash") else None
     return visit.render(
         "config_plan.html",
         plan=plan,
         moves=moves,
         move_words=_move_words(moves),
-        warnings=list(describe_warnings(plan)) if has_plan else [],
-        summary=list(describe_impact(plan["impact"])) if has_plan else [],
+        warnings=list(describe_warnings(made)) if made else [],
+        summary=list(describe_impact(made["impact"])) if made else [],
         impact_words=IMPACT_WORDS,
         max_groups=MAX_SHOWN,
         **values,
@@ -88,7 +99,7 @@ async def apply(visit: Visit) -> web.Response:
     form, moves, fields = await read_plan_form(visit)
     probe, break_glass, reason = "probe" in form, "break_glass" in form, fields["reason"]
     try:
-        response = await visit.post("/apply", **fields, probe=probe, break_glass=break_glass)
+        response = await visit.post(Applied, "/apply", **fields, probe=probe, break_glass=break_glass)
     except Refused as error:
         return visit.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
     options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
@@ -99,7 +110,7 @@ async def apply(visit: Visit) -> web.Response:
 async def approve(visit: Visit) -> web.Response:
     form, moves, fields = await read_plan_form(visit)
     try:
-        response = await visit.post("/approve", **fields, key=form.get("key", ""))
+        response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""))
     except Refused as error:
         notice = describe_refusal("Not signed", error)
     else:
@@ -110,7 +121,8 @@ async def approve(visit: Visit) -> web.Response:
 
 async def show_rollback(visit: Visit) -> web.Response:
     earlier, nodes = await asyncio.gather(
-        visit.get("/config/earlier", table=visit.request.match_info["table"]), visit.get("/nodes")
+        visit.get(RollbackChanges, "/config/earlier", table=visit.request.match_info["table"]),
+        visit.get(NodeList, "/nodes"),
     )
     return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
 
@@ -118,14 +130,14 @@ async def show_rollback(visit: Visit) -> web.Response:
 async def roll_back(visit: Visit) -> web.Response:
     config_hash, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
     try:
-        response = await visit.post("/rollback", table=config_hash, reason=reason)
+        response = await visit.post(Applied, "/rollback", table=config_hash, reason=reason)
     except Refused as error:
         return visit.redirect("/ui/config", describe_refusal("Not rolled back", error))
     line = command("rollback", config_hash[:12], reason and "--why", reason)
     return await _finish_change(visit, response, line)
 
 
-async def _finish_change(visit: Visit, response: Mapping[str, Any], line: str) -> web.Response:
+async def _finish_change(visit: Visit, response: Applied, line: str) -> web.Response:
     """Updates the waiting deliveries if the form asks for it, and shows the result."""
     form = await visit.form()
     update, reason = "update" in form, form.get("reason", "").strip()
@@ -134,7 +146,7 @@ async def _finish_change(visit: Visit, response: Mapping[str, Any], line: str) -
     return visit.redirect("/ui/config", notice)
 
 
-def _describe_change(response: Mapping[str, Any], line: str) -> Notice:
+def _describe_change(response: Applied, line: str) -> Notice:
     """The notice of a change, with the deliveries that need a decision after it."""
     remarks = [
         f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} parked for {item['target']}, which exists "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from msgspec import Struct
 
@@ -13,7 +13,12 @@ from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import Problem, list_problems
 
-Values = Mapping[str, Any]
+if TYPE_CHECKING:
+    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
+    from esb.admin.serializers import GroupJson
+
 
 _OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "attention": "attention"}
 
@@ -52,10 +57,20 @@ class Row(Struct, frozen=True):
 
     name: str
     state: State
-    status: Values
-    traffic: Values
+    status: RouteStatus | TargetStatus
+    traffic: RatesJson
     held: Mapping[str, int]
     now: float
+
+    @property
+    def route(self) -> RouteStatus:
+        """The status in a row of `Overview.routes`."""
+        return cast("RouteStatus", self.status)
+
+    @property
+    def target(self) -> TargetStatus:
+        """The status in a row of `Overview.targets`."""
+        return cast("TargetStatus", self.status)
 
     @property
     def rates(self) -> Rates:
@@ -65,11 +80,11 @@ class Row(Struct, frozen=True):
 class Overview(Struct, frozen=True):
     """The whole bus. Routes and targets with the worst state come first. `links` has the traffic of "ROUTE TARGET"."""
 
-    status: Values
+    status: BusStatus
     problems: Sequence[Problem]
     routes: Sequence[Row]
     targets: Sequence[Row]
-    links: Mapping[str, Values]
+    links: Mapping[str, NamedRates]
     held: Mapping[str, int]
     rates: Rates
 
@@ -78,29 +93,35 @@ class Overview(Struct, frozen=True):
         return sum(row.traffic.get("today", 0) for row in self.routes)
 
 
-def build_overview(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]], now: float) -> Overview:
+def build_overview(
+    status: BusStatus, traffic: Traffic, held: Mapping[str, Sequence[GroupJson]], now: float
+) -> Overview:
     """From the responses of `/status` and `/traffic`, and the groups of `/held/{kind}` by kind."""
-    problems = list_problems(status, traffic, held)
+    problems = list_problems(status, traffic["failing"], held)
     states, counts = _find_states(problems), _count_held(held)
     well = State("ok", "ok") if status["running"] else State("idle", "stopped")
     nothing: Counter[str] = Counter()
+    idle: RatesJson = {"last_minute": 0, "attempts": 0, "failures": 0}
 
-    def list_rows(kind: str) -> list[Row]:
-        figures = {item["name"]: item for item in traffic[f"{kind}s"]}
+    def list_rows(kind: str, parts: Sequence[RouteStatus | TargetStatus], rates: Sequence[NamedRates]) -> list[Row]:
+        figures = {item["name"]: item for item in rates}
         rows = [
-            Row(name, states.get(key, well), item, figures.get(name, {}), counts.get(key, nothing), now)
-            for item in status[f"{kind}s"]
+            Row(name, states.get(key, well), item, figures.get(name, idle), counts.get(key, nothing), now)
+            for item in parts
             for name, key in [(item["name"], f"{kind}.{item['name']}")]
         ]
         return sorted(rows, key=lambda row: row.state.rank)
 
     links = {item["name"]: item for item in traffic["links"]}
-    sums = {name: sum(item[name] for item in traffic["routes"]) for name in ("last_minute", "attempts", "failures")}
-    rates = read_rates({**sums, "minutes": traffic["minutes"]}, now)
-    return Overview(status, problems, list_rows("route"), list_rows("target"), links, counts.get("", Counter()), rates)
+    sums: RatesJson = {**idle, "minutes": traffic["minutes"]}
+    for field in ("last_minute", "attempts", "failures"):
+        sums[field] = sum(item[field] for item in traffic["routes"])
+    routes, rates = list_rows("route", status["routes"], traffic["routes"]), read_rates(sums, now)
+    targets = list_rows("target", status["targets"], traffic["targets"])
+    return Overview(status, problems, routes, targets, links, counts.get("", Counter()), rates)
 
 
-def read_rates(entry: Values, now: float) -> Rates:
+def read_rates(entry: RatesJson, now: float) -> Rates:
     """The rates of an entry of `/traffic`."""
     minutes = entry.get("minutes", {})
     series = [minutes.get(name, 0) for name in _name_minutes_before(int(now // 60))]
@@ -123,7 +144,7 @@ def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
     return states
 
 
-def _count_held(held: Mapping[str, Sequence[Values]]) -> dict[str, Counter[str]]:
+def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[str]]:
     """The held items of each component by kind; "" stands for the whole bus."""
     counts: dict[str, Counter[str]] = {}
     for kind, groups in held.items():
@@ -138,13 +159,13 @@ def filter_rows(rows: Sequence[Row], text: str) -> Sequence[Row]:
     words = text.casefold().split()
 
     def matches(row: Row) -> bool:
-        parts = [row.name, row.state.word, row.status.get("owner", ""), row.status["about"], *row.status.get("to", ())]
+        parts = [row.name, row.state.word, row.status.get("owner", ""), row.status["about"], *row.route.get("to", ())]
         searched = " ".join(parts).casefold()
         return all(word in searched for word in words)
 
     return [row for row in rows if matches(row)] if words else rows
 
 
-def has_held(status: Mapping[str, Any], kind: str) -> bool:
+def has_held(status: BusStatus, kind: str) -> bool:
     """Whether a status has dead, parked or quarantined items."""
     return any(item.get(kind) for item in (*status["held"], *status["targets"]))

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Any, Final, Literal, cast
 
 from aiohttp import web
 
+from esb.admin.api.merge_responses import gaps_of
+from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
 from esb.admin.request_parsing import BadRequest
+from esb.admin.serializers import GroupJson
 from esb.features.page.formats import format_count
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
-from esb.features.page.page_part import (
-    list_parts,
-)
+from esb.features.page.page_part import list_parts
 from esb.features.page.rendering import url
 from esb.features.page.visit import Notice, Visit
 
@@ -24,8 +25,8 @@ async def show_held(visit: Visit) -> web.Response:
     selection = await read_selection(visit)
     others = [kind for kind in TITLES if selection.fields or kind != selection.kind]
     found, *queues = await asyncio.gather(
-        visit.get("/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1"),
-        *(visit.get("/held/{kind}", kind=kind, limit=1) for kind in others),
+        visit.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1"),
+        *(visit.get(HeldList, "/held/{kind}", kind=kind, limit=1) for kind in others),
     )
     responses = dict(zip(others, queues, strict=True))
     all_groups = {kind: responses.get(kind, found)["groups"] for kind in TITLES}
@@ -47,30 +48,32 @@ async def show_held(visit: Visit) -> web.Response:
     )
 
 
-def _tab(selection: HeldSelection, kind: str, groups: list[Any]) -> tuple[str, str, bool, int]:
+def _tab(selection: HeldSelection, kind: str, groups: list[GroupJson]) -> tuple[str, str, bool, int]:
     return TITLES[kind], url("/ui/held", kind), kind == selection.kind, sum(group["count"] for group in groups)
 
 
-def _choices(selection: HeldSelection, name: str, groups: list[Any]) -> list[str]:
+def _choices(selection: HeldSelection, name: Literal["route", "target"], groups: list[GroupJson]) -> list[str]:
     return sorted({group[name] for group in groups} - {""} | ({selection.fields.get(name, "")} - {""}))
 
 
 async def release(visit: Visit) -> web.Response:
     selection = await read_selection(visit)
-    found = await visit.post("/held/{kind}/release", **_change(selection))
+    found = await visit.post(Released, "/held/{kind}/release", **_change(selection))
     return _report(visit, selection, found, "released", selection.command("release"))
 
 
 async def discard(visit: Visit) -> web.Response:
     selection, reason = await read_selection(visit), (await visit.form()).get("reason", "").strip()
-    found = await visit.post("/held/{kind}/discard", **_change(selection), reason=reason)
+    found = await visit.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
     return _report(visit, selection, found, "discarded", "")
 
 
 async def waive(visit: Visit) -> web.Response:
     selection, form = await read_selection(visit), await visit.form()
     fields = {name: value for name, value in _change(selection).items() if name != "kind"}
-    found = await visit.post("/waive", **fields, rule=form.get("rule", ""), reason=form.get("reason", "").strip())
+    found = await visit.post(
+        Waived, "/waive", **fields, rule=form.get("rule", ""), reason=form.get("reason", "").strip()
+    )
     return _report(visit, selection, found, "waived", "")
 
 
@@ -81,13 +84,15 @@ def _change(selection: HeldSelection) -> dict[str, Any]:
     return {**selection.parameters, "all": True}
 
 
-def _report(visit: Visit, selection: HeldSelection, found: Any, done: str, command: str) -> web.Response:
-    if found[done]:
-        notice = Notice("ok", f"{format_count(found[done], selection.noun)} {done}.", command)
+def _report(
+    visit: Visit, selection: HeldSelection, found: Released | Discarded | Waived, done: str, command: str
+) -> web.Response:
+    if count := cast(int, found.get(done)):
+        notice = Notice("ok", f"{format_count(count, selection.noun)} {done}.", command)
     else:
         notice = Notice(
             "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
         )
-    if missing := ", ".join(member["name"] for member in found.get("absent", ())):
+    if missing := ", ".join(member["name"] for member in gaps_of(found).get("absent", ())):
         notice = Notice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
     return visit.redirect(url("/ui/held", selection.kind), notice)

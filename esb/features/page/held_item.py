@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
 
 from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
+from esb.admin.held.dead_letter_commands import Edited, HeldPage
+from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.request_parsing import BadRequest
-from esb.admin.serializers import body_bytes
+from esb.admin.serializers import BodyJson, body_bytes
 from esb.features.page.held_selection import parse_held
-from esb.features.page.page_part import (
-    read_held_notices,
-)
+from esb.features.page.page_part import read_held_notices
 from esb.features.page.rendering import url
 from esb.features.page.visit import Notice, Refused, Visit
 
@@ -50,7 +49,7 @@ async def fix(visit: Visit) -> web.Response:
     typed = Editor(await _read_typed_text(visit, form["text"]), form.get("base", ""))
     try:
         found = await visit.post(
-            "/held/{kind}/fix", kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason")
+            Edited, "/held/{kind}/fix", kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason")
         )
     except Refused as error:
         return await _render(visit, refusal=error, typed=typed)
@@ -71,12 +70,12 @@ async def _read_typed_text(visit: Visit, text: str) -> str:
     return row.with_values(cells)
 
 
-def _find_row(letter: Any, text: str) -> BadRow | None:
-    is_csv = letter and letter.get("csv") and len(text) <= 2 * MAX_EDITED_BYTES  # a browser adds to the line ends
-    return find_bad_row(text, letter["csv"], letter["reason"]) if is_csv else None
+def _find_row(letter: HeldDetails | None, text: str) -> BadRow | None:
+    is_short = len(text) <= 2 * MAX_EDITED_BYTES  # a browser adds to the line ends
+    return find_bad_row(text, form, letter["reason"]) if letter and (form := letter.get("csv")) and is_short else None
 
 
-def _open_errors(letter: Any) -> list[Any]:
+def _open_errors(letter: HeldDetails) -> Sequence[Mapping[str, object]]:
     """The errors of an item, unless its body was edited after them."""
     if letter["edit"] and letter["edit"]["at"] > (letter["ended"] or letter["accepted"]):
         return []
@@ -105,25 +104,27 @@ async def _render(
         letter=letter,
         editor=editor,
         row=row,
-        fields=row and row.list_fields(_open_errors(letter)),
+        fields=row.list_fields(_open_errors(letter)) if row and letter else None,
         sections=await read_held_notices(visit, letter["message"]) if letter else [],
         **({"notice": Notice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
     )
 
 
-async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> Any:
+async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> HeldDetails | None:
     """The item; with its whole body where that is small enough for the form."""
     kind, name = _item_of(visit)
-    letters = (await visit.get("/held/{kind}/show", kind=kind, ids=[name]))["letters"]
+    letters = (await visit.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name]))["letters"]
     body = release_body(letters[0]) if letters else None
     if body is not None and (unmasking or body.get("cut")):
         whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
         ids = [letters[0]["id"]]
-        letters = (await visit.get("/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))["letters"]
+        letters = (await visit.get(HeldPage, "/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))[
+            "letters"
+        ]
     return letters[0] if letters else None
 
 
-def _open_editor(body: Mapping[str, Any] | None, encoding: str) -> Editor:
+def _open_editor(body: BodyJson | None, encoding: str) -> Editor:
     if body is None:
         return Editor(obstacle="its body is deleted")
     if body.get("masked"):

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, Final
+from typing import Final, cast
 
 from aiohttp import web
 
 from esb.admin.held.failing_step import UNSAFE_CLASSES
+from esb.admin.messages.message_trace import MessageExplanation, Trace
+from esb.admin.messages.message_view import MessageDetails, MessageWithBody
 from esb.admin.messages.message_words import format_case, format_decision, format_outcome
 from esb.admin.messages.next_steps import class_of_code
-from esb.admin.messages.search import SEARCH_STATES, single_hit
+from esb.admin.messages.search import SEARCH_STATES, SearchResult, single_hit
 from esb.admin.messages.step_view import MAX_BODY_CHARS
-from esb.features.page.page_part import (
-    list_parts,
-    read_held_notices,
-)
+from esb.admin.monitoring.status import BusStatus
+from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.timeline import list_events
@@ -41,14 +41,14 @@ async def show_search(visit: Visit) -> web.Response:
     criteria = typed | {name: with_offset(typed[name], zone) for name in ("since", "until")}
     before, result, problem, status = query.get("before", ""), None, {}, 200
     try:
-        result = await visit.get("/search", **criteria, before=before)
+        result = await visit.get(SearchResult, "/search", **criteria, before=before)
     except Refused as error:
         if error.status not in (400, 403, 404):
             raise
         problem, status = {"notice": Notice("failing", str(error))}, error.status
     if result is not None and not before and (uid := single_hit(result)) is not None:
         return visit.redirect(url("/ui/messages", uid))
-    known = await visit.get("/status")
+    known = await visit.get(BusStatus, "/status")
     return visit.render(
         "search.html",
         http_status=status,
@@ -95,7 +95,7 @@ async def show_unmasked(visit: Visit) -> web.Response:
 async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Response:
     name = visit.request.match_info["id"]
     try:
-        message = await visit.get("/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask)
+        message = await visit.get(MessageWithBody, "/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask)
     except Refused as error:
         if error.status != 404:
             raise
@@ -103,7 +103,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
     if message["id"] != name:
         return visit.redirect(url("/ui/messages", message["id"]))
     visit.routes = [message["route"]]
-    journeys = (await visit.get("/trace/{id}", id=name))["journeys"]
+    journeys = (await visit.get(Trace, "/trace/{id}", id=name))["journeys"]
     explained, why_not, may_rerun = await _explain(visit, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]
     bodies = [message.get("body"), *(item["sent"]["body"] for item in message["deliveries"] if item["sent"])]
@@ -127,7 +127,9 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
     )
 
 
-async def _explain(visit: Visit, message: Any, unmask: Mapping[str, str | None]) -> tuple[Any, str, bool]:
+async def _explain(
+    visit: Visit, message: MessageWithBody, unmask: Mapping[str, str | None]
+) -> tuple[MessageExplanation | None, str, bool]:
     """The explanation with the output of each step. Else None, the reason, and whether the person can ask for it."""
     if not visit.principal.sees_payloads_of(message["route"]):
         return None, "The output of the steps needs the right to see payloads.", False
@@ -136,24 +138,24 @@ async def _explain(visit: Visit, message: Any, unmask: Mapping[str, str | None])
     if not visit.request.query.get("steps") and (reason := _why_only_on_request(message)):
         return None, reason, True
     try:
-        return await visit.get("/explain/{id}", id=message["id"], steps="1", **unmask), "", False
+        return await visit.get(MessageExplanation, "/explain/{id}", id=message["id"], steps="1", **unmask), "", False
     except Refused as error:
         return None, f"The steps cannot run again: {error}.", False
 
 
-def _why_only_on_request(message: Any) -> str:
-    codes = [error["code"] for error in message["trace"].get("errors", ())]
+def _why_only_on_request(message: MessageDetails) -> str:
+    codes = [error["code"] for error in cast(list[dict[str, str]], message["trace"].get("errors", []))]
     cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
     if cause == "poison" or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):
         return "This message made a step fail, hang or crash. It may do so again."
     return "This message is large. Its steps take time of the running bus." if message["size"] > MAX_RERUN_BYTES else ""
 
 
-def _differing_targets(message: Any, explained: Any) -> list[str]:
+def _differing_targets(message: MessageDetails, explained: MessageExplanation) -> list[str]:
     """The targets that got other bytes than the steps give now."""
-    made: dict[str, list[Any]] = {}
+    made: dict[str, list[str | None]] = {}
     for output in explained.get("outputs", ()):
-        made.setdefault(output["target"], []).append(output["body"].get("text"))
+        made.setdefault(output["target"], []).append(output["body"].get("text") if output["body"] else None)
     return [
         item["target"]
         for item in message["deliveries"]

@@ -6,12 +6,16 @@ import asyncio
 import math
 import re
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
 
+from esb.admin.held.dead_letter_commands import HeldList
+from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
+from esb.admin.serializers import GroupJson, NamedTime
 from esb.features.page.figures import Overview, Row, build_overview, filter_rows, has_held
 from esb.features.page.problems import Problem, list_problems
 from esb.features.page.visit import Visit
@@ -61,9 +65,9 @@ def parse_paging(text: str, count: int, size: int) -> Paging:
 
 async def read_overview(visit: Visit) -> Overview:
     """The problems and figures of the whole bus. Raises Refused."""
-    status, traffic = await asyncio.gather(visit.get("/status"), visit.get("/traffic"))
-    held: dict[str, Any] = {
-        kind: (await visit.get("/held/{kind}", kind=kind, limit=1))["groups"]
+    status, traffic = await asyncio.gather(visit.get(BusStatus, "/status"), visit.get(Traffic, "/traffic"))
+    held: dict[str, list[GroupJson]] = {
+        kind: (await visit.get(HeldList, "/held/{kind}", kind=kind, limit=1))["groups"]
         for kind in KINDS
         if has_held(status, kind)
     }
@@ -72,12 +76,12 @@ async def read_overview(visit: Visit) -> Overview:
 
 async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
     """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
-    status = {**await visit.get("/status"), "held": []}
+    status: BusStatus = {**await visit.get(BusStatus, "/status"), "held": []}
 
-    def select(failing: Sequence[Any]) -> list[Problem]:
-        return [item for item in list_problems(status, {"failing": failing}, {}) if item.page[1] == address]
+    def select(failing: Sequence[NamedTime]) -> list[Problem]:
+        return [item for item in list_problems(status, failing, {}) if item.page[1] == address]
 
-    return select((await visit.get("/traffic"))["failing"]) if select(()) else []
+    return select((await visit.get(Traffic, "/traffic"))["failing"]) if select(()) else []
 
 
 async def show_overview(visit: Visit) -> web.Response:

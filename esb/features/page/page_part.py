@@ -6,13 +6,18 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
-from typing import Any, Literal, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.features.page.visit import MenuEntry, MenuGroup, Section, Visit
 from esb.hooks import call_hook, esb_pages
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_view import MessageDetails
+    from esb.admin.serializers import GroupJson
+
 
 View = Callable[[Visit], Awaitable[web.Response]]
 
@@ -31,11 +36,11 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
-    queue_notice: Callable[[Visit, str, Sequence[Mapping[str, Any]]], Awaitable[Section]] | None = None
+    queue_notice: Callable[[Visit, str, Sequence[GroupJson]], Awaitable[Section]] | None = None
     """Shown above the held items of this kind, which have these causes."""
     held_notice: Callable[[Visit, str], Awaitable[Section]] | None = None
     """Shown on the pages of the held message with this id."""
-    message_actions: Callable[[Visit, Mapping[str, Any]], Section] | None = None
+    message_actions: Callable[[Visit, MessageDetails], Section] | None = None
     """Forms on the page of this message."""
     route_facts: Callable[[Visit, str], Awaitable[Mapping[str, Section]]] | None = None
     """Facts about the route with this name, by their titles."""

@@ -9,6 +9,10 @@ from typing import Any, Literal
 
 from aiohttp import web
 
+from esb.admin.api.merge_responses import gaps_of
+from esb.admin.changes.config_view import RouteConfig, TargetConfig
+from esb.admin.monitoring.part_activity import Activity
+from esb.admin.operation.pauses import Paused, Resumed
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
@@ -32,7 +36,7 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
     rows = {row.name: row for row in (overview.routes if scope == "route" else overview.targets)}
     row = rows[check_name(scope, name, rows)]
     activity, spec = await asyncio.gather(
-        visit.get("/activity/{scope}", scope=scope, name=name), _read_spec(visit, scope, name)
+        visit.get(Activity, "/activity/{scope}", scope=scope, name=name), _read_spec(visit, scope, name)
     )
     problems = [
         item
@@ -46,9 +50,11 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
     }  # fmt: skip
 
 
-async def _read_spec(visit: Visit, scope: Scope, name: str) -> Any:
+async def _read_spec(visit: Visit, scope: Scope, name: str) -> RouteConfig | TargetConfig | None:
     try:
-        return await visit.get(f"/config/{scope}", name=name)
+        if scope == "route":
+            return await visit.get(RouteConfig, "/config/route", name=name)
+        return await visit.get(TargetConfig, "/config/target", name=name)
     except Refused as error:
         if error.status == 404:
             return None
@@ -77,7 +83,7 @@ async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[w
     try:
         until = parse_until(form.get("until", ""), zone, visit.site.now())
         end = None if until is None else until.isoformat(timespec="seconds")
-        response = await visit.post("/pause", scope=scope, name=name, reason=reason, until=end)
+        response = await visit.post(Paused, "/pause", scope=scope, name=name, reason=reason, until=end)
     except (EsbError, Refused) as error:
         if isinstance(error, Refused) and error.status != 400:
             raise
@@ -90,14 +96,14 @@ async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[w
 async def resume_part(visit: Visit, scope: Scope) -> web.Response:
     """Ends the pause and goes back to the page."""
     name = visit.request.match_info["name"]
-    response = await visit.post("/resume", scope=scope, name=name)
+    response = await visit.post(Resumed, "/resume", scope=scope, name=name)
     notice = done(response, f"{scope.title()} {name} is resumed.", command("resume", scope, name))
     return visit.redirect(part_url(scope, name), notice)
 
 
-def done(response: Mapping[str, Any], text: str, line: str) -> Notice:
+def done(response: Mapping[str, object], text: str, line: str) -> Notice:
     """The notice of an action, which names the workers and nodes that have not confirmed it."""
-    missing = [item["name"] for item in response.get("absent") or ()]
+    missing = [item["name"] for item in gaps_of(response).get("absent") or ()]
     if response.get("alone"):
         missing.append("the other nodes (the broker is not available)")
     if missing:

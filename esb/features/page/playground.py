@@ -5,15 +5,20 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, TypedDict
 
 from aiohttp import web
 
 from esb.admin.messages.message_words import format_outcome
-from esb.admin.messages.playground import MAX_PASTED_BYTES
+from esb.admin.messages.playground import MAX_PASTED_BYTES, PastedExplanation
+from esb.admin.monitoring.status import BusStatus
 from esb.features.page.rendering import command
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.message.header_lines import parse_header_lines
+
+
+class DraftRoutes(TypedDict):
+    routes: list[str]
 
 
 async def show_playground(visit: Visit) -> web.Response:
@@ -33,6 +38,7 @@ async def try_message(visit: Visit) -> web.Response:
         encoded = base64.b64encode(body).decode()
         draft = visit.request.query.get("draft")
         result = await visit.post(
+            PastedExplanation,
             "/drafts/playground" if draft else "/playground",
             draft=draft or None,
             route=form.get("route", ""),
@@ -56,8 +62,8 @@ async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, s
 
 
 async def _render(visit: Visit, form: Mapping[str, str], **values: Any) -> web.Response:
-    draft = await visit.get("/drafts/show", draft=id) if (id := visit.request.query.get("draft")) else None
-    routes = draft["routes"] if draft else [item["name"] for item in (await visit.get("/status"))["routes"]]
+    draft = await visit.get(DraftRoutes, "/drafts/show", draft=id) if (id := visit.request.query.get("draft")) else None
+    routes = draft["routes"] if draft else [item["name"] for item in (await visit.get(BusStatus, "/status"))["routes"]]
     routes = [name for name in routes if draft or visit.principal.may("operator", "edit", name)] or routes
     typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
     usual = {"result": None, "same_command": command("explain", typed["route"] or "ROUTE", "FILE", "--steps")}

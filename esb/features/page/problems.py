@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,7 +13,11 @@ from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents
 from esb.features.page.formats import format_count
 from esb.features.page.rendering import command, url
 
-Values = Mapping[str, Any]
+if TYPE_CHECKING:
+    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.serializers import GroupJson, NamedTime
+
 
 _HELD: Final = {
     "dead": ("dead letter", "Fix the cause, then replay {them}. Nothing is sent again until you do."),
@@ -43,7 +47,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     title: str
     reason: str
     since: str | None
-    routes: Sequence[Values]
+    routes: Sequence[RouteStatus]
     command: str
     page: tuple[str, str]
     advice: str = ""
@@ -63,9 +67,11 @@ class Problem(Struct, frozen=True, kw_only=True):
         return self.severity == "failing" and self.component in ("bus", "store")
 
 
-def list_problems(status: Values, traffic: Values, held: Mapping[str, Sequence[Values]]) -> list[Problem]:
+def list_problems(
+    status: BusStatus, failing: Sequence[NamedTime], held: Mapping[str, Sequence[GroupJson]]
+) -> list[Problem]:
     """The worst first: by severity, then by the number of messages. `held` has the groups of each kind."""
-    since = {item["name"]: item["first"] for item in traffic["failing"]}
+    since = {item["name"]: item["first"] for item in failing}
     targets = {f"target.{item['name']}": item for item in status["targets"]}
     routes, groups = _routes_by_component(status), _groups_by_component(held)
     problems = []
@@ -87,16 +93,16 @@ def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
         yield problem if seen[problem.id] == 1 else replace(problem, id=f"{problem.id}-{seen[problem.id]}")
 
 
-def _routes_by_component(status: Values) -> dict[str, list[Values]]:
-    found: dict[str, list[Values]] = {}
+def _routes_by_component(status: BusStatus) -> dict[str, list[RouteStatus]]:
+    found: dict[str, list[RouteStatus]] = {}
     for route in status["routes"]:
         for component in (f"route.{route['name']}", *(f"target.{name}" for name in route.get("to", ()))):
             found.setdefault(component, []).append(route)
     return found
 
 
-def _groups_by_component(held: Mapping[str, Sequence[Values]]) -> dict[tuple[str, str], list[Values]]:
-    found: dict[tuple[str, str], list[Values]] = {}
+def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[tuple[str, str], list[GroupJson]]:
+    found: dict[tuple[str, str], list[GroupJson]] = {}
     for kind, groups in held.items():
         for group in groups:
             component = f"target.{group['target']}" if group["target"] else f"route.{group['route']}"
@@ -104,7 +110,9 @@ def _groups_by_component(held: Mapping[str, Sequence[Values]]) -> dict[tuple[str
     return found
 
 
-def _from_incident(incident: Incident, routes: Mapping[str, Sequence[Values]], since: Mapping[str, str]) -> Problem:
+def _from_incident(
+    incident: Incident, routes: Mapping[str, Sequence[RouteStatus]], since: Mapping[str, str]
+) -> Problem:
     kind, _, name = incident.component.partition(".")
     route = name.partition(".")[0]
     component = f"target.{route}" if kind == "ack" else incident.component
@@ -131,7 +139,7 @@ def _from_incident(incident: Incident, routes: Mapping[str, Sequence[Values]], s
     )
 
 
-def _with_target(problem: Problem, target: Values) -> Problem:
+def _with_target(problem: Problem, target: TargetStatus) -> Problem:
     halt, waiting = target.get("halt"), target["waiting"]
     if halt is not None and halt["why"] == problem.reason:
         advice = "" if halt["do"] == problem.command else halt["do"]
@@ -147,7 +155,7 @@ def _with_target(problem: Problem, target: Values) -> Problem:
 
 
 def _with_held(
-    problem: Problem, kind: str, groups: Sequence[Values], routes: Mapping[str, Sequence[Values]]
+    problem: Problem, kind: str, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]
 ) -> Problem:
     (noun, advice), (scope, _, name) = _HELD[kind], problem.component.partition(".")
     count, largest = sum(group["count"] for group in groups), max(groups, key=lambda group: group["count"])

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.messages.message_view import MessageList
 from esb.features.page.page_part import list_parts
 from esb.features.page.parts import pause_part, read_part, resume_part
 from esb.features.page.visit import Section, Visit
@@ -19,7 +20,7 @@ async def show_route(visit: Visit, **more: Any) -> web.Response:
     visit.routes = [name]
     values, recent, facts = await asyncio.gather(
         read_part(visit, "route"),
-        visit.get("/messages", route=name, limit=RECENT_MESSAGES),
+        visit.get(MessageList, "/messages", route=name, limit=RECENT_MESSAGES),
         _read_facts(visit, name),
     )
     return visit.render("route.html", messages=recent["messages"], facts=facts, **values, **more)

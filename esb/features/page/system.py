@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from aiohttp import web
 
-from esb.admin.monitoring.recent_log import MAX_LINES
+from esb.admin.changes.config_versions import History
+from esb.admin.monitoring.journal import ActionJson, Journal
+from esb.admin.monitoring.recent_log import MAX_LINES, LogLines
+from esb.admin.monitoring.system_view import SystemJson
 from esb.admin.serializers import format_time
+from esb.features.cluster.endpoints import NodeList
+from esb.features.counters.endpoints import CounterList
 from esb.features.page.formats import to_seconds
 from esb.features.page.overview import read_problems_of
 from esb.features.page.rendering import command, url
@@ -23,12 +28,14 @@ SAME_ACTION_S: Final = 5.0
 """Each worker and node records an action at its own moment."""
 _FLAGS: Final = {"who": "--who", "what": "--what", "q": "--text", "since": "--since", "until": "--until"}
 
-Action = Mapping[str, Any]
+
+class FoldedAction(ActionJson):
+    records: int
 
 
-def fold_repeats(actions: Sequence[Action]) -> list[dict[str, Any]]:
+def fold_repeats(actions: Sequence[ActionJson]) -> list[FoldedAction]:
     """One row for equal actions that follow each other closely, with their number in `records`."""
-    rows: list[dict[str, Any]] = []
+    rows: list[FoldedAction] = []
     for item in actions:
         is_same = bool(rows) and all(rows[-1][key] == item[key] for key in ("actor", "what", "object", "why"))
         if is_same and abs(to_seconds(rows[-1]["at"]) - to_seconds(item["at"])) <= SAME_ACTION_S:
@@ -56,7 +63,9 @@ async def show_audit(visit: Visit) -> web.Response:
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
     filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
-    found = await visit.get("/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1)
+    found = await visit.get(
+        Journal, "/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1
+    )
     actions, rest = found["actions"][:PAGE_ROWS], found["actions"][PAGE_ROWS:]
     # Times are given to the millisecond and `until` is exclusive: a row may be on two pages, but is never left out.
     older = url("/ui/audit", **typed, before=format_time(to_seconds(rest[0]["at"]) + 0.0015)) if rest else ""
@@ -73,7 +82,10 @@ async def show_audit(visit: Visit) -> web.Response:
 
 async def show_system(visit: Visit) -> web.Response:
     system, nodes, config, counters = await asyncio.gather(
-        visit.get("/system"), visit.get("/nodes"), visit.get("/history", limit=1), visit.get("/counters")
+        visit.get(SystemJson, "/system"),
+        visit.get(NodeList, "/nodes"),
+        visit.get(History, "/history", limit=1),
+        visit.get(CounterList, "/counters"),
     )
     plugins = system["plugins"]
     return visit.render(
@@ -90,6 +102,6 @@ async def show_system(visit: Visit) -> web.Response:
 
 async def show_log(visit: Visit) -> web.Response:
     level, text = visit.request.query.get("level", ""), visit.request.query.get("q", "").strip()
-    found = await visit.get("/log", level=level, limit=MAX_LINES)
+    found = await visit.get(LogLines, "/log", level=level, limit=MAX_LINES)
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
     return visit.render("log.html", found=found, lines=lines, level=level, text=text)

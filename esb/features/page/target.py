@@ -11,6 +11,10 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.route_scope import ALL_ROUTES
+from esb.admin.messages.backlog import WaitingList
+from esb.admin.monitoring.part_activity import LastAnswer
+from esb.admin.monitoring.part_status import TargetStatus
+from esb.admin.operation.targets import Probed, Retried
 from esb.admin.request_parsing import WITHHELD
 from esb.features.page.formats import format_count, format_duration, format_number
 from esb.features.page.parts import done, part_url, pause_part, read_part
@@ -49,7 +53,7 @@ def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: 
     return BacklogChart(name, " ".join(f"{x},{y}" for x, y in points), points[0][0], peak, (top, top // 2, 0), times)
 
 
-def estimate_end(target: Mapping[str, Any], shrinkage_per_s: float) -> tuple[str, str]:
+def estimate_end(target: TargetStatus, shrinkage_per_s: float) -> tuple[str, str]:
     """Estimates when the backlog will be empty, and names the basis of the estimate."""
     if not target["waiting"]:
         return "Now", "nothing waits"
@@ -66,7 +70,7 @@ def estimate_end(target: Mapping[str, Any], shrinkage_per_s: float) -> tuple[str
 async def show_target(visit: Visit, **more: Any) -> web.Response:
     name = visit.request.match_info["name"]
     values, waiting = await asyncio.gather(
-        read_part(visit, "target"), visit.get("/waiting", target=name, limit=SHOWN_ROWS)
+        read_part(visit, "target"), visit.get(WaitingList, "/waiting", target=name, limit=SHOWN_ROWS)
     )
     part, activity = values["part"], values["activity"]
     visit.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
@@ -86,10 +90,10 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
     )
 
 
-async def _read_last_answer(visit: Visit, name: str) -> Any:
+async def _read_last_answer(visit: Visit, name: str) -> Mapping[str, object] | None:
     """None when the newest failed attempt had no response, or its view cannot be recorded."""
     try:
-        response = await visit.get("/last-answer", target=name)
+        response = await visit.get(LastAnswer, "/last-answer", target=name)
     except Refused:
         return None
     attempts, shown = response["failed_attempts"], response.get(WITHHELD) is False
@@ -102,7 +106,7 @@ async def pause(visit: Visit) -> web.Response:
 
 async def retry_now(visit: Visit) -> web.Response:
     name = visit.request.match_info["name"]
-    response = await visit.post("/now", target=name)
+    response = await visit.post(Retried, "/now", target=name)
     text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."
     notice = done(response, text, command("now", name))
     if halt := response["halt"]:
@@ -112,7 +116,7 @@ async def retry_now(visit: Visit) -> web.Response:
 
 async def probe(visit: Visit) -> web.Response:
     name = visit.request.match_info["name"]
-    response, line = await visit.post("/probe", target=name), command("probe", name)
+    response, line = await visit.post(Probed, "/probe", target=name), command("probe", name)
     if response["ok"] is None:
         notice = Notice("info", f"Target {name} cannot be probed.", line, response["said"])
     elif response["ok"]:

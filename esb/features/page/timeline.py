@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 from msgspec import Struct
 
+from esb.admin.messages.message_trace import TracedMessage
+from esb.admin.messages.message_view import DeliveryDetails
 from esb.admin.messages.message_words import MADE_WORDS, format_case, format_failure, left_out_parts
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
@@ -28,14 +29,14 @@ class Event(Struct, frozen=True, kw_only=True):
     node: str = ""
 
 
-def list_events(journeys: Sequence[Mapping[str, Any]]) -> list[Event]:
+def list_events(journeys: Sequence[TracedMessage]) -> list[Event]:
     """The events of these messages by time; events of one moment stay in the order of their causes."""
     ordered = sorted(journeys, key=lambda item: item["made"] != "source")
     events = [event for item in ordered for event in _message_events(item)]
     return sorted(events, key=lambda event: (float("inf") if event.at is None else event.at, bool(event.target)))
 
 
-def _message_events(item: Mapping[str, Any]) -> Iterator[Event]:
+def _message_events(item: TracedMessage) -> Iterator[Event]:
     place = {"message": item["id"], "route": item["route"], "node": item["node"]}
     taken = "; ".join(f"case {case['case']}: {format_case(case)}" for case in item["cases"] if case["true"])
     yield Event(at=to_seconds(item["accepted"]), tone="info", title=_origin(item), detail=taken, **place)
@@ -58,7 +59,7 @@ def _message_events(item: Mapping[str, Any]) -> Iterator[Event]:
         )
 
 
-def _origin(item: Mapping[str, Any]) -> str:
+def _origin(item: TracedMessage) -> str:
     if item["made"] == "part":
         return f"Part {item['part']}"
     if item["made"] == "route":
@@ -68,7 +69,7 @@ def _origin(item: Mapping[str, Any]) -> str:
     return f"Received {received_name(item['source'])}".strip()
 
 
-def _delivery_events(delivery: Mapping[str, Any], origin: Mapping[str, str]) -> Iterator[Event]:
+def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> Iterator[Event]:
     target, state = delivery["target"], delivery["state"]
     place = {**origin, "target": target}
     for attempt in delivery["history"]:

@@ -44,14 +44,14 @@ def _errors(rates: Rates) -> str:
 
 def _oldest(row: Row) -> str:
     """The age of the oldest item; an upper bound where only its hour is known."""
-    exact, hour = row.traffic.get("oldest") or row.status.get("oldest"), row.traffic.get("oldest_hour")
+    exact, hour = row.traffic.get("oldest") or row.target.get("oldest"), row.traffic.get("oldest_hour")
     if hour and (not exact or hour < exact):
         return f"≤ {format_duration(int(row.now - to_seconds(hour)))}"
     return format_duration(int(row.now - to_seconds(exact))) if exact else "-"
 
 
 def _last_message(row: Row) -> str:
-    exact, hour = row.status.get("last") or "", row.status.get("last_hour") or ""
+    exact, hour = row.route.get("last") or "", row.route.get("last_hour") or ""
     return f"≤ {format_age(hour, row.now)}" if hour > exact else _age(exact, row.now)
 
 
@@ -75,21 +75,21 @@ _ROUTE_COLUMNS: Final = (
     _STATE,
     Column("today", 6, lambda row: format_number(row.traffic.get("today", 0))),
     *_RATES,
-    Column("waiting", 1, lambda row: format_number(row.status["open"])),
+    Column("waiting", 1, lambda row: format_number(row.route["open"])),
     Column("oldest", 5, _oldest),
     _held("dead", "dead", 2),
     _held("quar.", "quarantine", 2),
     _held("parked", "parked", 4),
     Column("last message", 8, _last_message),
-    Column("next run", 9, lambda row: _age(row.status.get("next_run"), row.now)),
+    Column("next run", 9, lambda row: _age(row.route.get("next_run"), row.now)),
     _OWNER,
 )
 _TARGET_COLUMNS: Final = (
     Column("target", 0, lambda row: row.name, False),
     _STATE,
-    Column("delivered", 6, lambda row: format_number(row.status["delivered"])),
+    Column("delivered", 6, lambda row: format_number(row.target["delivered"])),
     *_RATES,
-    Column("waiting", 1, lambda row: format_number(row.status["waiting"])),
+    Column("waiting", 1, lambda row: format_number(row.target["waiting"])),
     Column("oldest", 5, _oldest),
     _held("dead", "dead", 2),
     _held("parked", "parked", 4),
@@ -120,7 +120,7 @@ def _text(text: str, style: str = "") -> Text:
 
 def _draw_head(overview: Overview, failure: str) -> list[Text]:
     status, rates = overview.status, overview.rates
-    waiting = sum(row.status["open"] for row in overview.routes)
+    waiting = sum(row.route["open"] for row in overview.routes)
     head = _text(
         f"{status['bus']}: {'running' if status['running'] else 'stopped'}, {format_number(overview.today)} today, "
         f"{format_number(rates.per_minute)} a minute, {format_number(waiting)} waiting",

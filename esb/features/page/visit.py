@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Literal
+from types import UnionType
+from typing import Any, Final, Literal, TypeVar, cast
 
 from aiohttp import web
 from msgspec import Struct
@@ -17,6 +18,9 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.page.rendering import render
+
+T = TypeVar("T", bound=Mapping[str, object])
+"""The type of the response of an endpoint. A test compares it with that of the handler."""
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
@@ -65,13 +69,15 @@ class Visit:
         self.csrf_token = self.principal.csrf_token
         self.is_signed_in = bool(self.csrf_token)
 
-    async def get(self, path: str, /, **parameters: Any) -> Any:
+    async def get(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
         """The response of a GET endpoint. Parameters that are None or empty are left out. Raises Refused."""
-        return await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
+        return cast(
+            T, await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
+        )
 
-    async def post(self, path: str, /, **parameters: Any) -> Any:
+    async def post(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
         """The response of a POST endpoint. Parameters that are None are left out. Raises Refused."""
-        return await self._call("POST", path, parameters)
+        return cast(T, await self._call("POST", path, parameters))
 
     async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
         endpoint = find_endpoint(method, path)

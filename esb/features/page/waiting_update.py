@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from aiohttp import web
@@ -10,6 +10,9 @@ from msgspec.structs import replace
 
 from esb.admin.changes import waiting_report
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_updatable, list_unreached, update_command
+from esb.admin.monitoring.status import BusStatus
+from esb.admin.operation.pauses import Resumed
+from esb.admin.serializers import TargetWaiting
 from esb.features.page.formats import format_moment
 from esb.features.page.parts import done, part_url
 from esb.features.page.rendering import command
@@ -22,9 +25,9 @@ async def request_report(visit: Visit, target: str, *, update: bool, reason: str
     while report is None or report["after"]:
         fields = {"target": target, "after": report and report["after"]}
         if update:
-            part = await visit.post("/waiting/update", **fields, reason=reason)
+            part = await visit.post(UpdateReport, "/waiting/update", **fields, reason=reason)
         else:
-            part = await visit.get("/waiting/outdated", **fields)
+            part = await visit.get(UpdateReport, "/waiting/outdated", **fields)
         report = waiting_report.add_report(report, part)
     return report
 
@@ -41,14 +44,14 @@ async def read_outdated(visit: Visit, target: str) -> dict[str, Any] | None:
     """The view of the first request of a comparison, if it finds anything. A page is shown without it too: Resume
     compares again."""
     try:
-        report = await visit.get("/waiting/outdated", target=target)
+        report = await visit.get(UpdateReport, "/waiting/outdated", target=target)
     except Refused:
         return None
     return report_view(report) if report["counts"] else None
 
 
 async def after_change(
-    visit: Visit, waiting: Iterable[Mapping[str, Any]], notice: Notice, *, update: bool, reason: str = ""
+    visit: Visit, waiting: Iterable[TargetWaiting], notice: Notice, *, update: bool, reason: str = ""
 ) -> Notice:
     """Updates or compares the deliveries that wait after a change, and adds the result to the notice of that change.
     For a person without the right to update they are only compared."""
@@ -83,7 +86,7 @@ async def show_outdated(visit: Visit) -> web.Response:
 
 
 async def _render(visit: Visit, report: UpdateReport, **more: Any) -> web.Response:
-    part = next(item for item in (await visit.get("/status"))["targets"] if item["name"] == report["target"])
+    part = next(item for item in (await visit.get(BusStatus, "/status"))["targets"] if item["name"] == report["target"])
     return visit.render("target_outdated.html", part=part, outdated=report_view(report), **more)
 
 
@@ -102,7 +105,7 @@ async def resume(visit: Visit) -> web.Response:
         report = await request_report(visit, name, update=choice == "yes")
         if list_unreached(report) if choice == "yes" else report["counts"]:
             return await _render(visit, report, notice=Notice("attention", f"Target {name} is not resumed yet."))
-    response = await visit.post("/resume", scope="target", name=name)
+    response = await visit.post(Resumed, "/resume", scope="target", name=name)
     line = command("resume", "target", name, {"yes": "--update", "no": "--no-update"}.get(choice or ""))
     notice = done(response, f"Target {name} is resumed.", line)
     report = report or response["outdated"]

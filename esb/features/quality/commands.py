@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,6 +13,10 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.admin.serializers import NamedCount
+    from esb.features.quality.endpoints import DriftAccepted, NamedFigures, Quality
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb quality --days 30")
@@ -25,7 +29,7 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
     messages, and the trend."""
     context.obj = file
     if context.invoked_subcommand is None:
-        response = call_api(file, "GET", "/quality", {"days": days})
+        response: Quality = call_api(file, "GET", "/quality", {"days": days})
         print_response(response, as_json, _print_quality)
         print_next(response)
 
@@ -37,20 +41,20 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
 @click.pass_context
 def agree(context: click.Context, route: str, file: Path | None, as_json: bool) -> None:
     """Accept the reported changes in the messages of a route as normal. They are not reported again."""
-    response = call_api(file or context.obj, "POST", "/quality/agree", {"route": route})
+    response: DriftAccepted = call_api(file or context.obj, "POST", "/quality/agree", {"route": route})
     print_response(response, as_json, lambda result: print_line(f"{counted(result['agreed'], 'change')} accepted"))
     print_next(response)
 
 
-def _print_quality(response: Any) -> None:
+def _print_quality(response: Quality) -> None:
     names = ("name", "accepted", "refused", "quarantined", "repaired", "duplicates")
     rows = []
     for item in response["routes"]:
-        figures = (item[name] for name in names)
+        figures = map(item.get, names)
         rows.append([*figures, f"{bad_share([item]):.1%}", format_trend(item["days"]), _format_rules(item["rules"])])
         for source in item.get("sources", ()):  # an older bus does not send them
             result = source["name"] + (f" ({source['sender']})" if source["sender"] else "")
-            figures = (source[name] for name in names[1:])
+            figures = map(source.get, names[1:])
             has_parts = item.get("items", item["accepted"]) != item["accepted"]  # they are not counted by source
             share = "" if has_parts else f"{bad_share([source]):.1%}"
             rows.append([f"  {result}", *figures, share, "", _format_rules(source["rules"])])
@@ -59,22 +63,22 @@ def _print_quality(response: Any) -> None:
         if item.get("items", item["accepted"]) != item["accepted"]:
             counts = f"{counted(item['accepted'], 'accepted message')} became {counted(item['items'], 'part')}"
             print_line(f"{item['name']}: {counts}; quarantined, repaired and bad count parts", err=True)
-    for item in response["drift"]:
-        for new in item["news"]:
-            print_line(f"! {item['name']}: {new['name']}, since {new['first']}")
+    for route in response["drift"]:
+        for new in route["news"]:
+            print_line(f"! {route['name']}: {new['name']}, since {new['first']}")
 
 
-def _format_rules(rules: Sequence[Mapping[str, Any]]) -> str:
+def _format_rules(rules: Sequence[NamedCount]) -> str:
     return ", ".join(f"{item['name']}: {item['count']}" for item in rules)
 
 
-def bad_share(days: Sequence[Mapping[str, Any]]) -> float:
+def bad_share(days: Sequence[NamedFigures]) -> float:
     """The share of messages that were refused or quarantined. The parts of a split message count in its place."""
     came = sum(day.get("items", day["accepted"]) + day["refused"] for day in days)
     return sum(day["refused"] + day["quarantined"] for day in days) / came if came else 0.0
 
 
-def format_trend(days: Sequence[Mapping[str, Any]]) -> str:
+def format_trend(days: Sequence[NamedFigures]) -> str:
     """Compares the last day with the days before it."""
     if len(days) < 2:
         return ""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Final, TypedDict, cast
 
 import click
 
+from esb.admin.api.merge_responses import gaps_of
 from esb.cli.client import call_api
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.options import config_option, json_option, table_options
@@ -16,9 +17,37 @@ from esb.cli.terminal import print_line
 from esb.config.model import Config
 from esb.redaction import printable
 
+if TYPE_CHECKING:
+    from esb.admin.changes.waiting_report import UpdateReport
+    from esb.features.replay.handlers import FailedItem, OpenItem, ReplayJson, ReplayList, ReplayStopped
+    from esb.features.replay.trials import TrialJson
+
+
 POLL_S = 0.2
 REPORT_S = 2.0
 """Seconds between two lines about a replay that runs."""
+
+
+class ReplayResult(TypedDict, total=False):
+    """The output of a command that replays: its trials, and then the progress of its replay or its update."""
+
+    deliveries: list[TrialJson]
+    counts: dict[str, int]
+    others: list[str]
+    has_more: bool
+    not_kept: int
+    replaces_edits: int
+    next: str
+    phase: str
+    note: str
+    replayed: int
+    had: int
+    skipped: int
+    left: int
+    failed: list[FailedItem]
+    open: list[OpenItem]
+    replanned: int
+    update: UpdateReport
 
 
 @click.group(epilog="Example: esb replays list")
@@ -35,7 +64,8 @@ def replays(context: click.Context, file: Path | None) -> None:
 @click.pass_context
 def list_replays(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the replays with their progress, the newest first."""
-    print_response(call_api(file or context.obj, "GET", "/replays"), as_json, _print_list)
+    response: ReplayList = call_api(file or context.obj, "GET", "/replays")
+    print_response(response, as_json, _print_list)
 
 
 @replays.command("show", epilog="Example: esb replays show NAME")
@@ -45,7 +75,8 @@ def list_replays(context: click.Context, file: Path | None, as_json: bool) -> No
 @click.pass_context
 def show_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
     """Show the progress of one replay, and why it ended."""
-    print_response(call_api(file or context.obj, "GET", "/replays/{name}", {"name": name}), as_json, _print_replay)
+    response: ReplayJson = call_api(file or context.obj, "GET", "/replays/{name}", {"name": name})
+    print_response(response, as_json, _print_replay)
 
 
 @replays.command("stop", epilog="Example: esb replays stop NAME")
@@ -62,7 +93,7 @@ def stop_replay(context: click.Context, name: str, file: Path | None, as_json: b
     print_next(response)
 
 
-def follow_replay(config: Config, name: str) -> dict[str, Any]:
+def follow_replay(config: Config, name: str) -> ReplayJson:
     """Reports the progress until the replay ends. Ctrl-C stops it, and so does a failure in any worker."""
     next_report = time.monotonic() + REPORT_S
     try:
@@ -81,31 +112,31 @@ def follow_replay(config: Config, name: str) -> dict[str, Any]:
     return run
 
 
-def _read(config: Config, name: str) -> dict[str, Any]:
-    run: dict[str, Any] = call_api(config, "GET", "/replays/{name}", {"name": name})
-    if any(item["name"].startswith("worker") for item in run.get("absent", ())) and run["phase"] != "running":
+def _read(config: Config, name: str) -> ReplayJson:
+    run: ReplayJson = call_api(config, "GET", "/replays/{name}", {"name": name})
+    if any(item["name"].startswith("worker") for item in gaps_of(run).get("absent", ())) and run["phase"] != "running":
         raise CommandError(f"the progress of a worker is not known: esb replays show {name}", 1)
     return run
 
 
-def _stop(file: Path | Config | None, name: str) -> Any:
-    return call_api(file, "POST", "/replays/{name}/stop", {"name": name})
+def _stop(file: Path | Config | None, name: str) -> ReplayStopped:
+    return cast("ReplayStopped", call_api(file, "POST", "/replays/{name}/stop", {"name": name}))
 
 
-def _print_list(response: Any) -> None:
+def _print_list(response: ReplayList) -> None:
     runs = sorted(response["replays"], key=lambda run: run["started"], reverse=True)
-    names = ("name", "started", "actor", "kind", "phase", "selected", "replayed", "left", "rate")
+    names: Final = ("name", "started", "actor", "kind", "phase", "selected", "replayed", "left", "rate")
     heads = ["name", "started", "who", "kind", "state", "selected", "sent", "left", "rate"]
     print_table([[run[name] for name in names] for run in runs], heads)
 
 
-def _print_replay(run: Any) -> None:
+def _print_replay(run: ReplayJson) -> None:
     print_line(f"{run['name']}  {run['phase']}  {printable(run['command'])} --rate {run['rate']}")
     print_line(f"{run['selected']} selected, {run['succeeded']} arrived, {run['left']} left")
     print_progress(run)
 
 
-def print_progress(run: Any) -> None:
+def print_progress(run: ReplayJson | ReplayResult) -> None:
     """Prints the progress of a replay and its failures."""
     print_line(f"{run['replayed']} replayed")
     if run["had"]:
@@ -117,6 +148,6 @@ def print_progress(run: Any) -> None:
     names = read_names(typed_file(), [item["id"] for item in (*run["failed"], *run["open"])])
     for item in run["failed"]:
         print_line(f"! {names.label(item['id'])} failed again: {printable(item['reason'])}")
-    for item in run["open"]:
-        why = f"{item['target'] or 'its route'} is slow or has a long backlog; use a longer --wait"
-        print_line(f"{names.label(item['id'])} has no outcome yet: {why}")
+    for late in run["open"]:
+        why = f"{late['target'] or 'its route'} is slow or has a long backlog; use a longer --wait"
+        print_line(f"{names.label(late['id'])} has no outcome yet: {why}")

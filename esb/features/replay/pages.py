@@ -9,11 +9,14 @@ from typing import Final
 
 from aiohttp import web
 
+from esb.admin.api.merge_responses import gaps_of
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import command, url
 from esb.features.page.visit import MenuEntry, Notice, Refused, Section, Visit
 from esb.features.page.waiting_update import read_outdated
+from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayPreview, ReplayStarted, ReplayStopped
+from esb.features.replay.send_again import SentAgain
 from esb.features.replay.trials import DEFAULT_WAIT, list_repeatable
 
 PAGE_RATE: Final = "10/s"
@@ -26,7 +29,7 @@ async def send_again(visit: Visit) -> web.Response:
     through, reason = form.get("through") or "now", form.get("reason", "").strip()
     address = url("/ui/messages", name[:36])
     try:
-        response = await visit.post("/send-again", id=name, through=through, reason=reason)
+        response = await visit.post(SentAgain, "/send-again", id=name, through=through, reason=reason)
     except Refused as error:
         if error.status != 400:
             raise
@@ -50,7 +53,9 @@ async def _render_dry_run(
 ) -> web.Response:
     """Each view gives its form a new name, under which the replay starts only once."""
     through = given.get("through") or "now"
-    found = await visit.get("/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN)
+    found = await visit.get(
+        ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN
+    )
     visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
     return visit.render(
         "replay/dry_run.html",
@@ -72,10 +77,12 @@ async def start(visit: Visit) -> web.Response:
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
-        found = await visit.post("/replays", **selection.parameters, **fields, all=is_filter)
+        found = await visit.post(ReplayStarted, "/replays", **selection.parameters, **fields, all=is_filter)
     except Refused as error:
         return await _render_dry_run(visit, selection, form, error)
-    missing = "; ".join(f"{item['name']}: {item['reason'] or item['state']}" for item in found.get("absent", ()))
+    missing = "; ".join(
+        f"{item['name']}: {item['reason'] or item['state']}" for item in gaps_of(found).get("absent", ())
+    )
     notice = Notice("attention", f"The replay did not start everywhere. {missing}") if missing else None
     if not found["selected"]:
         return visit.redirect(url("/ui/held", selection.kind), notice or Notice("info", "Nothing is left to replay."))
@@ -83,20 +90,20 @@ async def start(visit: Visit) -> web.Response:
 
 
 async def list_replays(visit: Visit) -> web.Response:
-    found = await visit.get("/replays")
+    found = await visit.get(ReplayList, "/replays")
     runs = sorted(found["replays"], key=lambda run: run["started"], reverse=True)
     return visit.render("replay/list.html", found=found, runs=runs)
 
 
 async def show_replay(visit: Visit) -> web.Response:
-    run = await visit.get("/replays/{name}", name=visit.request.match_info["name"])
+    run = await visit.get(ReplayJson, "/replays/{name}", name=visit.request.match_info["name"])
     selection = HeldSelection(run["kind"], run["selection"]) if run["kind"] in TITLES else None
     return visit.render("replay/progress.html", run=run, selection=selection)
 
 
 async def stop(visit: Visit) -> web.Response:
     name = visit.request.match_info["name"]
-    if (await visit.post("/replays/{name}/stop", name=name))["stopped"]:
+    if (await visit.post(ReplayStopped, "/replays/{name}/stop", name=name))["stopped"]:
         notice = Notice("ok", "The replay is stopped.", command("replays", "stop", name))
     else:
         notice = Notice("info", "The replay had ended before.")
@@ -105,7 +112,9 @@ async def stop(visit: Visit) -> web.Response:
 
 async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
     running = [
-        run for run in (await visit.get("/replays"))["replays"] if (run["kind"], run["phase"]) == (kind, "running")
+        run
+        for run in (await visit.get(ReplayList, "/replays"))["replays"]
+        if (run["kind"], run["phase"]) == (kind, "running")
     ]
     return visit.render_section("replay/running.html", running=running)
 

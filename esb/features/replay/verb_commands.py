@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 import msgspec
@@ -51,6 +51,13 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning
+    from esb.admin.held.dead_letter_commands import Resent
+    from esb.admin.messages.message_trace import Trace
+    from esb.admin.monitoring.part_status import TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+    from esb.features.replay.commands import ReplayResult
+    from esb.features.replay.handlers import ReplayStarted
+    from esb.features.replay.send_again import SentAgain
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -68,7 +75,7 @@ def send_again(
         raise CommandError("with an ID or a key, only --route and --target select", 2)
     config, _ = load_reachable_config(file)
     chosen = _choose(config, name, which["route"], which["target"])
-    response = call_api(config, "POST", "/send-again", {**fields, "id": chosen}, local=False)
+    response: SentAgain = call_api(config, "POST", "/send-again", {**fields, "id": chosen}, local=False)
     if fields["dry"] and response["trial"]["sent"]:
         response["next"] = f"esb messages replay {chosen} --through {fields['through']}"
     print_response(response, as_json, _print_result)
@@ -77,7 +84,9 @@ def send_again(
 
 def _choose(config: Config, name: str, route: str | None, target: str | None) -> str:
     """Ends with 1 when nothing can be sent again, and with 2 when there is a choice."""
-    journeys = with_local_times(call_api(config, "GET", "/trace/{id}", {"id": name}, local=False))["journeys"]
+    journeys = with_local_times(cast("Trace", call_api(config, "GET", "/trace/{id}", {"id": name}, local=False)))[
+        "journeys"
+    ]
     if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):
         return name
     found = {
@@ -94,7 +103,7 @@ def _choose(config: Config, name: str, route: str | None, target: str | None) ->
     return name if name in found else next(iter(found))
 
 
-def _print_result(response: Any) -> None:
+def _print_result(response: SentAgain) -> None:
     print_line(f"{response['sent'][0]} is sent again" if response["sent"] else response["trial"]["id"])
     is_same = response["trial"]["verdict"] == "same"
     for line in ["same content as before"] if is_same else response["trial"]["details"]:
@@ -225,7 +234,7 @@ def run_replay(
         raise CommandError(f"there is nothing to replay{hint}", 1)
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
-    response: dict[str, Any] = {
+    response: ReplayResult = {
         "deliveries": [trial_json(item) for item in trials],
         "counts": count_verdicts(trials),
         "others": others,
@@ -265,18 +274,18 @@ def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
     """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
     outcome."""
     selection = targets_of(items)
-    for row in call_api(file, "GET", "/status", local=False)["targets"] if items else ():
+    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"] if items else ():
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
             raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
 
 
-def _resume_command(target: Any) -> str:
+def _resume_command(target: TargetStatus) -> str:
     """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
     name, halt = target["name"], target["halt"]
     resume = f"esb resume target {name}"
-    if halt["kind"] != "bus" and halt["type"] != resume:
-        return str(halt["type"])
+    if halt and halt["kind"] != "bus" and halt["type"] != resume:
+        return halt["type"]
     return f"{resume} --update" if target["waiting"] else resume
 
 
@@ -338,7 +347,7 @@ def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, 
 
 def _send(
     file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
-) -> dict[str, Any]:
+) -> ReplayResult:
     """Lets the bus replay exactly the items that were planned here, and waits for the end."""
     fields = {
         **request, "name": secrets.token_hex(6), "ids": [item.id for item in items], "all": not request.get("ids"),
@@ -346,14 +355,16 @@ def _send(
         "reason": options.why,
     }  # fmt: skip
     config, _ = load_reachable_config(file)
-    selected = call_api(config, "POST", "/replays", fields, local=False)["selected"] if items else 0
+    selected = (
+        cast("ReplayStarted", call_api(config, "POST", "/replays", fields, local=False))["selected"] if items else 0
+    )
     if not selected:
         return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
     run = follow_replay(config, fields["name"])
-    return {**run, "had": run["had"] + len(items) - selected}
+    return cast("ReplayResult", {**run, "had": run["had"] + len(items) - selected})
 
 
-def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], options: ReplayOptions) -> dict[str, Any]:
+def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], options: ReplayOptions) -> ReplayResult:
     """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
     the running configuration, on all nodes and without a limit."""
     if options.through == "now":
@@ -368,15 +379,15 @@ def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], opti
             "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
             "reason": options.why or f"through {options.through}",
         }
-        count += len(call_api(file, "POST", "/replan", request, local=False)["replayed"])
+        count += len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
     return {"replanned": count, "had": len(items) - count}
 
 
-def _encode_outputs(outputs: Any) -> str:
+def _encode_outputs(outputs: object) -> str:
     return base64.b64encode(msgspec.msgpack.encode(outputs)).decode()
 
 
-def _print_trials(file: Path | None, response: Any) -> None:
+def _print_trials(file: Path | None, response: ReplayResult) -> None:
     names = read_names(file, [item["id"] for item in response["deliveries"][:MAX_SHOWN]])
     for item in response["deliveries"][:MAX_SHOWN]:
         print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
@@ -389,7 +400,7 @@ def _print_trials(file: Path | None, response: Any) -> None:
         print_line(f"! edited bodies that would be replaced: {count}; the replay starts from the message as it came in")
 
 
-def _print_counts(response: Any) -> None:
+def _print_counts(response: ReplayResult) -> None:
     may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
     for verdict, n in response["counts"].items():
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
@@ -405,7 +416,7 @@ def _describe_unstored(count: int) -> str:
     return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
 
 
-def _print_outcome(response: Any) -> None:
+def _print_outcome(response: ReplayResult) -> None:
     if "update" in response:  # its report has named the deliveries that were parked or left
         counts = {verdict: n for verdict, n in response["counts"].items() if verdict in ("changes", "same")}
         response = {**response, "counts": counts, "others": [], "had": 0}
@@ -446,7 +457,11 @@ def replay_command(kind: str) -> click.Command:
         if delivered and (through or diff or has_rate):
             unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
             print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
-        elif has_rate and not (through or diff) and not call_api(file or context.obj, "GET", "/status")["running"]:
+        elif (
+            has_rate
+            and not (through or diff)
+            and not cast("BusStatus", call_api(file or context.obj, "GET", "/status"))["running"]
+        ):
             print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
             has_rate = False
         if through or diff or (has_rate and not delivered):

@@ -6,11 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import accumulate
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from esb.cli.client import call_api
+from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response, print_table
 from esb.cli.terminal import print_line
@@ -18,6 +19,10 @@ from esb.config.tools.error_pages import read_error_page
 from esb.features.page.formats import format_count, format_duration, format_percent
 from esb.features.report.endpoints import BUCKET_NAMES, DEFAULT_PERIOD
 from esb.features.report.report_history import compare_periods, list_callers, list_changes, list_incidents
+
+if TYPE_CHECKING:
+    from esb.features.report.endpoints import CauseJson, Report, RouteReport, TargetReport
+
 
 MAX_RANKED: Final = 10
 """Causes and slow targets in the text; `--json` has all."""
@@ -35,14 +40,13 @@ def report(context: click.Context, since: str, file: Path | None, as_json: bool)
     """Report on a period: volume, failures, causes by cost, slowest targets, cases that were never hit,
     incidents, who calls which version, and the period before."""
     context.meta["esb.headers"] = True  # a report is read as text, also in a mail from cron
-    response = call_api(file, "GET", "/report", {"since": since})
+    response: Report = call_api(file, "GET", "/report", {"since": since})
     response["causes"].sort(key=lambda item: (-item["seconds"], item["name"]))
-    if "previous" in response:  # a bus of an earlier release may still run
-        response["comparison"] = compare_periods(response)
-    print_response(response, as_json, _print_report)
+    more = {"comparison": compare_periods(response)} if "previous" in response else {}  # an earlier release has none
+    print_response({**response, **more}, as_json, lambda _: _print_report(with_local_times(response)))
 
 
-def _print_report(response: Any) -> None:
+def _print_report(response: Report) -> None:
     print_line(
         f"{response['bus']}: messages accepted from {_minute(response['since'])} to {_minute(response['until'])}"
     )
@@ -69,25 +73,25 @@ def _print_report(response: Any) -> None:
     _print_ranking(
         "Slowest targets, from due to delivered", _rank_delays(targets), ["target", "mean", "95 %", "slowest"]
     )
-    if "comparison" in response:
+    if "previous" in response:
         _print_history(response)
     _print_section("Cases never hit", _list_unused_cases(response), ["route", "case", "among"])
 
 
-def _print_history(response: Any) -> None:
+def _print_history(response: Report) -> None:
     title = "Incidents" if response["alerts"] else "Incidents (no [alert] is configured)"
     _print_ranking(title, list_incidents(response), ["at", "opened", "resolved after", "what"])
     columns = ["source", "version", "sunset", "caller", "accepted", "refused", "last"]
     _print_ranking("Callers, those of a version that ends first", list_callers(response), columns, MAX_CALLERS)
     title = f"Against the period before, from {_minute(response['previous']['since'])}"
-    _print_section(title, list_changes(response["comparison"]), ["figure", "now", "before", "change"])
+    _print_section(title, list_changes(compare_periods(response)), ["figure", "now", "before", "change"])
 
 
 def _minute(moment: str) -> str:
     return datetime.fromisoformat(moment).isoformat(timespec="minutes")
 
 
-def _list_limits(response: Any) -> Iterator[str]:
+def _list_limits(response: Report) -> Iterator[str]:
     """The gaps in the store's data for the period."""
     if response["first"] is None:
         yield "the store has never had a message"
@@ -95,8 +99,8 @@ def _list_limits(response: Any) -> Iterator[str]:
         yield f"the store has no message from before {_minute(response['first'])}"
     elif "previous" in response and response["first"] > response["previous"]["since"]:
         yield f"the period before is incomplete: the store has no message from before {_minute(response['first'])}"
-    if response.get("incidents_since"):
-        yield f"incidents that were resolved before {_minute(response['incidents_since'])} are no longer kept"
+    if kept_since := response.get("incidents_since"):
+        yield f"incidents that were resolved before {_minute(kept_since)} are no longer kept"
     if pruned := sum(item["pruned"] for item in response["routes"]):
         yield (
             f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "
@@ -104,14 +108,14 @@ def _list_limits(response: Any) -> Iterator[str]:
         )
 
 
-def _failed_share(route: Mapping[str, int]) -> str:
+def _failed_share(route: RouteReport) -> str:
     """The parts of a split message count in its place, as in `esb quality`."""
     came = route["accepted"] + route["made"] - route.get("split", 0) + route["refused"]
     failed = sum(route[key] for key in ("refused", "quarantined", "parked", "dead", "expired"))
     return format_percent(failed / came) if came else ""
 
 
-def _cause(item: Mapping[str, str]) -> str:
+def _cause(item: CauseJson) -> str:
     """A cause, with the title of the page of its error code."""
     code, _, rest = item["cause"].partition(" ")
     page = read_error_page(code)
@@ -120,7 +124,7 @@ def _cause(item: Mapping[str, str]) -> str:
     return page.partition("\n")[0].removeprefix("# ") + (f" ({rest})" if rest else "")
 
 
-def _rank_delays(targets: Sequence[Mapping[str, Any]]) -> list[list[Any]]:
+def _rank_delays(targets: Sequence[TargetReport]) -> list[list[Any]]:
     means = [(item["seconds"] / sum(item["delays"].values()), item) for item in targets if item["delays"]]
     return [
         [item["name"], format_duration(mean), _format_bound(item["delays"], 0.95), _format_bound(item["delays"], 1)]
@@ -137,14 +141,14 @@ def _format_bound(delays: Mapping[str, int], share: float) -> str:
     return f"within {format_duration(float(bound))}"
 
 
-def _list_unused_cases(response: Any) -> list[list[Any]]:
+def _list_unused_cases(response: Report) -> list[list[Any]]:
     routes = {item["name"]: item for item in response["routes"]}
     return [
         [item["route"], item["case"], _basis(routes[item["route"]])] for item in response["cases"] if not item["hits"]
     ]
 
 
-def _basis(route: Mapping[str, int]) -> str:
+def _basis(route: RouteReport) -> str:
     seen = format_count(route["accepted"] + route["made"] - route["pruned"], "message")
     return f"{seen}; unknown for {route['pruned']:,} deleted" if route["pruned"] else seen
 

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 from statistics import fmean
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from esb.features.page.formats import format_duration
 
+if TYPE_CHECKING:
+    from esb.features.report.endpoints import PreviousPeriod, Report, ReportedIncident
+
+
 _FAILED: Final = ("refused", "quarantined", "parked", "dead", "expired")
 _TIMES: Final = ("mean time to resolve", "longest time to resolve")
+
+
+class ComparedFigure(TypedDict):
+    name: str
+    now: float | None
+    before: float | None
 
 
 def _seconds(moment: str) -> float:
@@ -21,11 +31,11 @@ def _minute(moment: str) -> str:
     return datetime.fromisoformat(moment).isoformat(timespec="minutes")
 
 
-def _time_to_resolve(incident: Mapping[str, Any]) -> float:
-    return _seconds(incident["resolved"]) - _seconds(incident["opened"])
+def _time_to_resolve(incident: ReportedIncident) -> float:
+    return _seconds(incident["resolved"] or incident["opened"]) - _seconds(incident["opened"])
 
 
-def compare_periods(report: Mapping[str, Any]) -> list[dict[str, Any]]:
+def compare_periods(report: Report) -> list[ComparedFigure]:
     """Each figure with its values `now` and `before`; times are in seconds, and None without a resolved incident. An
     incident belongs to the period in which it was opened."""
     since, incidents = _seconds(report["since"]), report["incidents"]
@@ -35,7 +45,7 @@ def compare_periods(report: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [{"name": name, "now": now.get(name, 0), "before": before.get(name, 0)} for name in {**now, **before}]
 
 
-def _figures(period: Mapping[str, Any], incidents: Sequence[Mapping[str, Any]]) -> dict[str, float | None]:
+def _figures(period: Report | PreviousPeriod, incidents: Sequence[ReportedIncident]) -> dict[str, float | None]:
     routes = sorted(period["routes"], key=lambda item: item["name"])
     times = [_time_to_resolve(item) for item in incidents if item["resolved"]]
     figures: dict[str, float | None] = {
@@ -52,7 +62,7 @@ def _figures(period: Mapping[str, Any], incidents: Sequence[Mapping[str, Any]]) 
     return figures
 
 
-def list_changes(comparison: Sequence[Mapping[str, Any]]) -> list[list[Any]]:
+def list_changes(comparison: Sequence[ComparedFigure]) -> list[list[Any]]:
     """The rows of the figures that either period has."""
     return [
         [item["name"], _format(item["name"], item["now"]), _format(item["name"], item["before"]), _change(item)]
@@ -67,11 +77,11 @@ def _format(name: str, value: float | None) -> str:
     return format_duration(value) if name in _TIMES else f"{value:,}"
 
 
-def _change(item: Mapping[str, Any]) -> str:
+def _change(item: ComparedFigure) -> str:
     return "" if item["now"] is None or not item["before"] else f"{item['now'] / item['before'] - 1:+.0%}"
 
 
-def list_incidents(report: Mapping[str, Any]) -> list[list[Any]]:
+def list_incidents(report: Report) -> list[list[Any]]:
     """The rows of the incidents that were open in the period: those that still are, then the longest."""
     since = _seconds(report["since"])
     shown = [item for item in report["incidents"] if not item["resolved"] or _seconds(item["resolved"]) >= since]
@@ -87,7 +97,7 @@ def list_incidents(report: Mapping[str, Any]) -> list[list[Any]]:
     ]
 
 
-def list_callers(report: Mapping[str, Any]) -> list[list[Any]]:
+def list_callers(report: Report) -> list[list[Any]]:
     """The rows of the callers, the earliest sunset first."""
     callers = sorted(report["callers"], key=lambda item: (item["sunset"] or "never", item["source"], -item["accepted"]))
     return [

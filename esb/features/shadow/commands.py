@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,6 +13,10 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import print_next, print_response
 from esb.cli.terminal import print_line
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.serializers import Forgotten
+    from esb.features.shadow.endpoints import Comparisons
 
 
 @click.command(epilog="Example: esb compare; esb compare erp --anew")
@@ -28,17 +32,18 @@ def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) ->
     if anew:
         if target is None:
             raise click.UsageError("the target is missing: write esb compare TARGET --anew")
-        response = call_api(file, "POST", "/compared/forget", {"target": target})
+        forgotten: Forgotten = call_api(file, "POST", "/compared/forget", {"target": target})
         print_response(
-            response, as_json, lambda result: print_line(f"the counters of {result['forgotten']} were reset")
+            forgotten, as_json, lambda result: print_line(f"the counters of {result['forgotten']} were reset")
         )
+        print_next(forgotten)
     else:
-        response = call_api(file, "GET", "/compared", {"target": target} if target else {})
+        response: Comparisons = call_api(file, "GET", "/compared", {"target": target} if target else {})
         print_response(response, as_json, _print_comparisons)
-    print_next(response)
+        print_next(response)
 
 
-def _print_comparisons(response: Any) -> None:
+def _print_comparisons(response: Comparisons) -> None:
     if not response["targets"]:
         print_line("nothing is compared: no any_of target has compare = true")
     for item in response["targets"]:

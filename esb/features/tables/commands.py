@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
@@ -22,6 +22,21 @@ from esb.config.model import Config
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
 from esb.features.tables import output
+
+if TYPE_CHECKING:
+    from esb.features.tables.responses import (
+        Affected,
+        Download,
+        Edited,
+        Finished,
+        MissingRows,
+        Outcome,
+        Review,
+        Rows,
+        TableHistory,
+        TableList,
+    )
+
 
 _REASON_HELP: Final = "The reason; stored with your name."
 _reason_option = click.option("--why", "--reason", "reason", help=_REASON_HELP)
@@ -38,7 +53,7 @@ def tables(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List routing tables, decision tables, lookups and holidays, with their drafts."""
     context.obj = file
     if context.invoked_subcommand is None:
-        found = _call(file, "GET", "")
+        found: TableList = _call(file, "GET", "/tables")
         print_response(found, as_json, output.print_tables)
         if found["tables"]:
             _suggest("show", found["tables"][0]["name"])
@@ -52,7 +67,7 @@ def _subcommand(example: str) -> Callable[[Callable[..., None]], click.Command]:
 
 def _call(file: Path | None, method: str, path: str, **fields: Any) -> Any:
     given = {name: value for name, value in fields.items() if value is not None}
-    return call_api(file or click.get_current_context().obj, method, f"/tables{path}", given, local=False)
+    return call_api(file or click.get_current_context().obj, method, path, given, local=False)
 
 
 def _suggest(*words: object) -> None:
@@ -61,14 +76,14 @@ def _suggest(*words: object) -> None:
 
 def _name_draft(file: Path | None, draft: str, revision: int | None) -> dict[str, Any]:
     """The fields that name a draft: with the given revision, or else with its present one."""
-    for table in _call(file, "GET", "")["tables"]:
+    for table in cast("TableList", _call(file, "GET", "/tables"))["tables"]:
         for item in table["drafts"]:
             if item["id"] == draft:
                 return {"draft": draft, "revision": item["revision"] if revision is None else revision}
     raise CommandError(f'there is no draft "{draft}"; esb tables lists them', 1)
 
 
-def _report_edit(edited: Any, as_json: bool) -> None:
+def _report_edit(edited: Edited, as_json: bool) -> None:
     print_response(edited, as_json, output.print_edited)
     if edited["errors"]:
         _suggest("show", edited["draft"]["table"], "--draft", edited["draft"]["id"], "--only", "errors")
@@ -85,14 +100,16 @@ def _report_edit(edited: Any, as_json: bool) -> None:
 @click.option("--limit", type=click.IntRange(1), default=100, help="The most rows (default 100).")
 def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the rows that have all WORDS, and how often each was used."""
-    print_response(_call(file, "GET", "/rows", q=" ".join(words), **fields), as_json, output.print_rows)
+    response: Rows = _call(file, "GET", "/tables/rows", q=" ".join(words), **fields)
+    print_response(response, as_json, output.print_rows)
 
 
 @_subcommand("missing plants.csv")
 @click.argument("table")
 def missing(table: str, file: Path | None, as_json: bool) -> None:
     """List the rows that held messages lack. Applying such a row releases its messages."""
-    print_response(_call(file, "GET", "/missing", table=table), as_json, output.print_missing)
+    response: MissingRows = _call(file, "GET", "/tables/missing", table=table)
+    print_response(response, as_json, output.print_missing)
 
 
 def _save(content: bytes, path: Path) -> str:
@@ -112,14 +129,16 @@ def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> Non
     """Write a table for a spreadsheet: as a workbook if PATH ends with .xlsx, else as CSV."""
     if path.exists():
         raise CommandError(f"{path} exists; remove it, or name another file", 1)
-    found = _call(file, "GET", "/download", format="xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields)
+    found: Download = _call(
+        file, "GET", "/tables/download", format="xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields
+    )
     print_response({"files": [_save(base64.b64decode(found["content"]), path)]}, as_json, print_paths)
 
 
 def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable]:
     """The changes that are only in the store. For a stopped bus they are those that its next start would read."""
     try:
-        items = [item for item in _call(file, "GET", "")["tables"] if item["in_store"]]
+        items = [item for item in cast("TableList", _call(file, "GET", "/tables"))["tables"] if item["in_store"]]
     except CommandError as error:
         if (
             error.exit_code == 3
@@ -130,7 +149,9 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
         raise
 
     def fetch(name: str) -> bytes:
-        return base64.b64decode(_call(file, "GET", "/download", table=name, format="file")["content"])
+        return base64.b64decode(
+            cast("Download", _call(file, "GET", "/tables/download", table=name, format="file"))["content"]
+        )
 
     return {item["name"]: StoredTable(item["replaces"], fetch(item["name"])) for item in items}
 
@@ -177,7 +198,8 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
     """Change one row in a draft. CELLS are COLUMN=TEXT. Without --row, the row with this key is changed or added."""
     edits = [_parse_edit(**change)]
     basis = _name_draft(file, draft, revision) if draft else {}
-    _report_edit(_call(file, "POST", "/edit", table=table, edits=edits, **basis), as_json)
+    response: Edited = _call(file, "POST", "/tables/edit", table=table, edits=edits, **basis)
+    _report_edit(response, as_json)
 
 
 @_subcommand("upload plants.csv plants.xlsx")
@@ -185,10 +207,11 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
 @click.argument("path", type=click.File("rb"))
 def upload(table: str, path: BinaryIO, file: Path | None, as_json: bool) -> None:
     """Make a new draft with all rows of a CSV file or a workbook."""
-    _report_edit(_call(file, "POST", "/edit", table=table, upload=base64.b64encode(path.read()).decode()), as_json)
+    response: Edited = _call(file, "POST", "/tables/edit", table=table, upload=base64.b64encode(path.read()).decode())
+    _report_edit(response, as_json)
 
 
-def _stop_if_blocked(found: Any) -> None:
+def _stop_if_blocked(found: Review) -> None:
     if any(conflict["blocks"] for conflict in found["conflicts"]):
         _suggest("merge", found["draft"]["id"])
     if not found["can_apply"]:
@@ -201,7 +224,7 @@ def _stop_if_blocked(found: Any) -> None:
 @click.option("--limit", type=click.IntRange(1), help="The most changed rows to show.")
 def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the changed cells of a draft, its conflicts, and its effect on recent messages."""
-    found = _call(file, "GET", "/review", draft=draft, **fields)
+    found: Review = _call(file, "GET", "/tables/review", draft=draft, **fields)
     print_response(found, as_json, output.print_review)
     _stop_if_blocked(found)
     if found["draft"]["state"] != "scheduled":
@@ -211,7 +234,7 @@ def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
 
 def _confirm(file: Path | None, draft: str, revision: int | None, question: str) -> int:
     """Shows the review and asks. Returns the revision that the person has seen."""
-    found = _call(file, "GET", "/review", draft=draft)
+    found: Review = _call(file, "GET", "/tables/review", draft=draft)
     with redirect_stdout(sys.stderr):
         print_response(found, False, output.print_review)
     _stop_if_blocked(found)
@@ -226,7 +249,7 @@ def _decide(
 ) -> None:
     if not yes:
         revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
-    outcome = _call(file, "POST", f"/{verb}", **_name_draft(file, draft, revision), **fields)
+    outcome: Outcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
     print_response(outcome, as_json, output.print_outcome)
     if outcome["state"] == "applied":
         _suggest("replay", outcome["table"], outcome["change"], "--dry-run")
@@ -277,7 +300,8 @@ def discard(**options: Any) -> None:
 @_revision_option
 def merge(draft: str, revision: int | None, prefer: str | None, file: Path | None, as_json: bool) -> None:
     """Combine a draft with the changes that were applied, or made in the file, since it began."""
-    _report_edit(_call(file, "POST", "/merge", prefer=prefer, **_name_draft(file, draft, revision)), as_json)
+    response: Edited = _call(file, "POST", "/tables/merge", prefer=prefer, **_name_draft(file, draft, revision))
+    _report_edit(response, as_json)
 
 
 @_subcommand("history plants.csv")
@@ -285,7 +309,8 @@ def merge(draft: str, revision: int | None, prefer: str | None, file: Path | Non
 @click.option("--limit", type=click.IntRange(1), help="The most changes.")
 def history(file: Path | None, as_json: bool, **fields: Any) -> None:
     """List the changes of a table, with who edited and who approved."""
-    print_response(_call(file, "GET", "/history", **fields), as_json, output.print_history)
+    response: TableHistory = _call(file, "GET", "/tables/history", **fields)
+    print_response(response, as_json, output.print_history)
 
 
 @_subcommand("undo plants.csv CHANGE")
@@ -293,7 +318,8 @@ def history(file: Path | None, as_json: bool, **fields: Any) -> None:
 @click.argument("change")
 def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Make a draft that takes back a change of the history."""
-    _report_edit(_call(file, "POST", "/undo", **fields), as_json)
+    response: Edited = _call(file, "POST", "/tables/undo", **fields)
+    _report_edit(response, as_json)
 
 
 def _add_follow_up(verb: str, about: str) -> None:
@@ -304,9 +330,11 @@ def _add_follow_up(verb: str, about: str) -> None:
     @_reason_option
     def follow_up(dry_run: bool, reason: str | None, file: Path | None, as_json: bool, **fields: Any) -> None:
         if dry_run:
-            print_response(_call(file, "GET", "/affected", **fields), as_json, output.print_affected)
+            response: Affected = _call(file, "GET", "/tables/affected", **fields)
+            print_response(response, as_json, output.print_affected)
         else:
-            print_response(_call(file, "POST", f"/{verb}", reason=reason, **fields), as_json, output.print_finished)
+            finished: Finished = _call(file, "POST", f"/tables/{verb}", reason=reason, **fields)
+            print_response(finished, as_json, output.print_finished)
 
     follow_up.help = about
 

@@ -13,6 +13,7 @@ from esb.admin.request_parsing import BadRequest
 from esb.features.page.page_part import Page
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.tables.pages import ROWS_OF_PAGE, read_rows, refusal_notice, table_of, table_url
+from esb.features.tables.responses import DraftJson, Edited, Outcome, Rows, TableJson
 
 _READ_ROWS: Final = 2 * ROWS_OF_PAGE
 """The script also knows the rows below its page: it inserts before them, and its rows can move there."""
@@ -33,7 +34,7 @@ def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
     return {"version": form.get("version") or None}
 
 
-def find_own_draft(visit: Visit, table: Mapping[str, Any]) -> Any:
+def find_own_draft(visit: Visit, table: TableJson) -> DraftJson | None:
     """The open draft that this person has edited, or None."""
     drafts = [item for item in table["drafts"] if item["state"] == "open"]
     return next((item for item in drafts if not visit.principal.name or visit.principal.name in item["authors"]), None)
@@ -72,7 +73,7 @@ async def save_cells(visit: Visit) -> web.Response:
     form = await visit.form()
     edits = parse_field(form, "edits", list[dict[str, Any]])
     try:
-        edited = await visit.post("/tables/edit", table=table_of(visit), **_basis_of(form), edits=edits)
+        edited = await visit.post(Edited, "/tables/edit", table=table_of(visit), **_basis_of(form), edits=edits)
     except Refused as error:
         return web.json_response({"title": str(error)}, status=error.status)
     return web.json_response(edited)
@@ -86,12 +87,14 @@ async def upload(visit: Visit) -> web.Response:
     with file.file:
         content = base64.b64encode(file.file.read()).decode()
     try:
-        edited = await visit.post("/tables/edit", table=table_of(visit), version=form.get("version"), upload=content)
+        edited = await visit.post(
+            Edited, "/tables/edit", table=table_of(visit), version=form.get("version"), upload=content
+        )
     except Refused as error:
         return visit.redirect(table_url(visit), refusal_notice(f"{file.filename} was not taken", error))
     draft = edited["draft"]
     if not any(draft["counts"].values()):
-        await visit.post("/tables/discard", draft=draft["id"], revision=draft["revision"])
+        await visit.post(Outcome, "/tables/discard", draft=draft["id"], revision=draft["revision"])
         return visit.redirect(table_url(visit), Notice("info", f"{file.filename} has the same rows as the table."))
     if any(item["row"] for item in edited["errors"]):
         return visit.redirect(table_url(visit, "edit", draft=draft["id"], only="errors"))
@@ -101,19 +104,21 @@ async def upload(visit: Visit) -> web.Response:
 async def add_row(visit: Visit) -> web.Response:
     """Puts a row that a message lacks into the person's draft. A second click adds no second row."""
     cells = parse_field(await visit.form(), "cells", dict[str, str]) or {}
-    found = await visit.get("/tables/rows", table=table_of(visit), limit=1)
+    found = await visit.get(Rows, "/tables/rows", table=table_of(visit), limit=1)
     has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
     table, edit = found["table"], {"op": "put" if has_key else "insert", "cells": cells}
     own = find_own_draft(visit, table)
     basis = {"draft": own["id"], "revision": own["revision"]} if own else {}
-    edited = await visit.post("/tables/edit", table=table["name"], **basis, edits=[edit])
+    edited = await visit.post(Edited, "/tables/edit", table=table["name"], **basis, edits=[edit])
     notice = Notice("info", "Fill in the new row. Its messages are released when the change is applied.")
     return visit.redirect(table_url(visit, "edit", draft=edited["draft"]["id"], only="changed") + "#fill", notice)
 
 
 async def undo(visit: Visit) -> web.Response:
     try:
-        edited = await visit.post("/tables/undo", table=table_of(visit), change=(await visit.form()).get("change"))
+        edited = await visit.post(
+            Edited, "/tables/undo", table=table_of(visit), change=(await visit.form()).get("change")
+        )
     except Refused as error:
         return visit.redirect(table_url(visit, "history"), refusal_notice("Not undone", error))
     notice = Notice("info", "This draft takes the change back. It counts when it is applied.")

@@ -2,29 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from esb.cli.output import print_table
 from esb.cli.terminal import print_line
 from esb.errors import counted
 
+if TYPE_CHECKING:
+    from esb.features.tables.responses import (
+        Affected,
+        CellProblem,
+        ChangeCounts,
+        DraftJson,
+        Edited,
+        Finished,
+        MissingRows,
+        NamedMessage,
+        Outcome,
+        Review,
+        RowChange,
+        Rows,
+        TableHistory,
+        TableList,
+    )
 
-def _format_counts(counts: Mapping[str, int]) -> str:
+
+def _count_changes(counts: ChangeCounts) -> int:
+    return counts["added"] + counts["changed"] + counts["removed"] + counts["moved"]
+
+
+def _format_counts(counts: ChangeCounts) -> str:
     return ", ".join(f"{count} {word}" for word, count in counts.items() if count) or "no row changed"
 
 
-def _format_draft(draft: Mapping[str, Any]) -> str:
+def _format_draft(draft: DraftJson) -> str:
     state = draft["state"] + (f", counts from {draft['at']}" if draft["at"] else "")
     who = ", ".join(draft["authors"])
     return f"draft {draft['id']} of {draft['table']} by {who}: {_format_counts(draft['counts'])} ({state})"
 
 
-def _format_messages(named: Sequence[Mapping[str, str]]) -> str:
+def _format_messages(named: Sequence[NamedMessage]) -> str:
     return ", ".join(item["name"] or item["id"] for item in named)
 
 
-def print_tables(response: Any) -> None:
+def print_tables(response: TableList) -> None:
     rows = [
         [item["name"], item["kind"], item["row_count"], " ".join(item["routes"]), " ".join(item["editors"])]
         for item in response["tables"]
@@ -37,7 +59,7 @@ def print_tables(response: Any) -> None:
             print_line(f"! {item['file']} lacks applied changes: esb tables export", err=True)
 
 
-def print_rows(response: Any) -> None:
+def print_rows(response: Rows) -> None:
     rows = [[row["id"], *row["cells"], row["used"], row["last"]] for row in response["rows"]]
     print_table(rows, ["row", *(column["name"] for column in response["columns"]), "used", "last"])
     if (end := response["offset"] + len(rows)) < response["found"]:
@@ -45,7 +67,7 @@ def print_rows(response: Any) -> None:
     _print_problems("error", response["errors"])
 
 
-def print_missing(response: Any) -> None:
+def print_missing(response: MissingRows) -> None:
     rows = [
         [
             item["table"],
@@ -58,13 +80,13 @@ def print_missing(response: Any) -> None:
     print_table(rows, ["table", "missing row", "messages", "examples"])
 
 
-def _print_problems(severity: str, problems: Sequence[Mapping[str, Any]]) -> None:
+def _print_problems(severity: str, problems: Sequence[CellProblem]) -> None:
     for item in problems:
-        place = [item["table"], item["row"] and f"row {item['row']}", item["column"]]
+        place = [item["table"], f"row {item['row']}" if item["row"] else "", item["column"]]
         print_line(f"{severity}: {', '.join(filter(None, place))}: {item['text']}", err=True)
 
 
-def _print_changes(columns: Sequence[str], changes: Sequence[Mapping[str, Any]], total: int = 0) -> None:
+def _print_changes(columns: Sequence[str], changes: Sequence[RowChange], total: int = 0) -> None:
     for row in changes:
         cells = dict(zip(columns, row["cells"], strict=False))
         parts = [f'{name} "{text}" -> "{cells[name]}"' for name, text in row["before"].items()]
@@ -74,18 +96,18 @@ def _print_changes(columns: Sequence[str], changes: Sequence[Mapping[str, Any]],
         print_line(f"  and {total - len(changes)} more")
 
 
-def print_edited(response: Any) -> None:
+def print_edited(response: Edited | Review) -> None:
     print_line(_format_draft(response["draft"]))
     _print_problems("error", response["errors"])
 
 
-def print_review(review: Any) -> None:
+def print_review(review: Review) -> None:
     draft = review["draft"]
     print_edited(review)
     for label in ("reason", "note"):
         if draft[label]:
             print_line(f"{label}: {draft[label]}")
-    _print_changes(review["columns"], review["changes"], sum(draft["counts"].values()))
+    _print_changes(review["columns"], review["changes"], _count_changes(draft["counts"]))
     _print_problems("warning", review["warnings"])
     for conflict in review["conflicts"]:
         print_line(f"! {conflict['text']}")
@@ -104,7 +126,7 @@ def print_review(review: Any) -> None:
         print_line(f"{counted(item['waiting'], 'delivery waits', 'deliveries wait')} for {item['target']}")
 
 
-def print_outcome(outcome: Any) -> None:
+def print_outcome(outcome: Outcome) -> None:
     if outcome["draft"]:
         print_line(_format_draft(outcome["draft"]))
     elif outcome["change"]:
@@ -117,19 +139,19 @@ def print_outcome(outcome: Any) -> None:
         print_line(f"! {line}", err=True)
 
 
-def print_finished(response: Any) -> None:
+def print_finished(response: Finished) -> None:
     for line in response["notes"] or ["nothing was left to do"]:
         print_line(line)
 
 
-def print_history(response: Any) -> None:
+def print_history(response: TableHistory) -> None:
     for item in response["history"]:
         who = ", ".join(item["authors"]) + (f", approved by {item['approver']}" if item["approver"] else "")
         print_line(f"{item['id']}  {item['at']}  by {who}: {item['reason']}")
-        _print_changes(item["columns"], item["changes"], sum(item["counts"].values()))
+        _print_changes(item["columns"], item["changes"], _count_changes(item["counts"]))
 
 
-def print_affected(response: Any) -> None:
+def print_affected(response: Affected) -> None:
     print_line(f"waiting deliveries with old values: {response['outdated']}")
     for line in response["notes"]:
         print_line(f"  {line}")

@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
 
+from esb.admin.serializers import GroupJson
 from esb.config.sections.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
 from esb.features.page.page_part import Page
 from esb.features.page.rendering import url
 from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Section, Visit
+from esb.features.tables.responses import (
+    Affected,
+    Download,
+    Finished,
+    MissingRow,
+    MissingRows,
+    Rows,
+    TableHistory,
+    TableList,
+)
 
 ROWS_OF_PAGE: Final = 50
 CHANGES_OF_PAGE: Final = 20
@@ -41,27 +52,27 @@ def refusal_notice(what: str, error: Refused) -> Notice:
     return Notice("failing", f"{what}: {error}.", detail=error.detail)
 
 
-async def read_rows(visit: Visit, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Any, Paging]:
+async def read_rows(visit: Visit, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:
     """The rows that the address selects, from the first one of its page. Raises Refused."""
     query = visit.request.query
     fields = {"table": table_of(visit), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
     wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)
-    found = await visit.get("/tables/rows", **fields, offset=wanted.start, limit=limit)
+    found = await visit.get(Rows, "/tables/rows", **fields, offset=wanted.start, limit=limit)
     paging = parse_paging(str(wanted.number), found["found"], ROWS_OF_PAGE)
     if paging.number != wanted.number:
-        found = await visit.get("/tables/rows", **fields, offset=paging.start, limit=limit)
+        found = await visit.get(Rows, "/tables/rows", **fields, offset=paging.start, limit=limit)
     return found, paging
 
 
-async def read_missing_rows(visit: Visit, **selection: str) -> list[Mapping[str, Any]]:
+async def read_missing_rows(visit: Visit, **selection: str) -> list[MissingRow]:
     """The rows that held messages lack. A page that offers them is still shown when they cannot be found."""
     try:
-        return list((await visit.get("/tables/missing", **selection))["missing"])
+        return list((await visit.get(MissingRows, "/tables/missing", **selection))["missing"])
     except Refused:
         return []
 
 
-async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[Mapping[str, Any]]:
+async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[MissingRow]:
     return [row for name in names[:MAX_SEARCHES] for row in await read_missing_rows(visit, table=name)]
 
 
@@ -69,7 +80,7 @@ async def show_missing_of_message(visit: Visit, message_id: str) -> Section:
     return visit.render_section("tables/missing.html", missing=await read_missing_rows(visit, id=message_id))
 
 
-async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[Mapping[str, Any]]) -> Section:
+async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[GroupJson]) -> Section:
     """All missing rows of the tables in which the examples of these causes lack a row."""
     examples = [group["example"] for group in groups if not group["target"]][:MAX_SEARCHES]
     names = {row["table"] for example in examples for row in await read_missing_rows(visit, id=example)}
@@ -79,7 +90,7 @@ async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[Mappi
 async def link_tables_of_route(visit: Visit, route: str) -> dict[str, Section]:
     """Links to the route's table files that the person may read; none when they cannot be listed."""
     try:
-        tables = (await visit.get("/tables"))["tables"]
+        tables = (await visit.get(TableList, "/tables"))["tables"]
     except Refused:
         return {}
     names = [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
@@ -87,7 +98,9 @@ async def link_tables_of_route(visit: Visit, route: str) -> dict[str, Section]:
 
 
 async def list_tables(visit: Visit) -> web.Response:
-    tables = sorted((await visit.get("/tables"))["tables"], key=lambda item: (not item["drafts"], not item["may_edit"]))
+    tables = sorted(
+        (await visit.get(TableList, "/tables"))["tables"], key=lambda item: (not item["drafts"], not item["may_edit"])
+    )
     wanted = visit.request.query.get("q", "").strip().casefold()
     found = [item for item in tables if wanted in " ".join([item["name"], *item["routes"]]).casefold()]
     paging = parse_paging(visit.request.query.get("tables", ""), len(found), ROWS_OF_PAGE)
@@ -105,7 +118,7 @@ async def show_table(visit: Visit) -> web.Response:
 async def download(visit: Visit) -> web.Response:
     query = visit.request.query
     wanted = "xlsx" if query.get("format") == "xlsx" else "csv"
-    file = await visit.get("/tables/download", table=table_of(visit), format=wanted, draft=query.get("draft"))
+    file = await visit.get(Download, "/tables/download", table=table_of(visit), format=wanted, draft=query.get("draft"))
     disposition = f"attachment; filename*=UTF-8''{quote(file['name'], safe='')}"
     headers = {"Content-Type": file["media"], "Content-Disposition": disposition}
     return web.Response(body=base64.b64decode(file["content"]), headers=headers)
@@ -113,17 +126,17 @@ async def download(visit: Visit) -> web.Response:
 
 async def show_history(visit: Visit) -> web.Response:
     paging = parse_paging(visit.request.query.get("changes", ""), MAX_LINES, CHANGES_OF_PAGE)
-    found = await visit.get("/tables/history", table=table_of(visit), limit=paging.end + 1)
+    found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=paging.end + 1)
     return visit.render("tables/history.html", **found, paging=paging)
 
 
 async def show_affected(visit: Visit) -> web.Response:
     """Without `change` the last one is meant."""
-    found = await visit.get("/tables/history", table=table_of(visit), limit=1)
+    found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=1)
     if not found["history"]:
         return visit.redirect(table_url(visit, "history"))
     change = visit.request.query.get("change") or found["history"][0]["id"]
-    affected = await visit.get("/tables/affected", table=table_of(visit), change=change)
+    affected = await visit.get(Affected, "/tables/affected", table=table_of(visit), change=change)
     return visit.render("tables/affected.html", table=found["table"], change=change, affected=affected)
 
 
@@ -132,7 +145,7 @@ async def finish_change(visit: Visit) -> web.Response:
     form = await visit.form()
     path, change = "/tables/replay" if "replay" in form else "/tables/update", form.get("change", "")
     try:
-        done = await visit.post(path, table=table_of(visit), change=change, reason=form.get("reason"))
+        done = await visit.post(Finished, path, table=table_of(visit), change=change, reason=form.get("reason"))
         notice = Notice("ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left.")
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)

@@ -13,6 +13,7 @@ from esb.features.page.time_fields import with_offset
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.tables.grid_pages import leave_ended_draft, parse_field
 from esb.features.tables.pages import as_sentences, refusal_notice, table_url
+from esb.features.tables.responses import Outcome, Review
 
 SHOWN_CHANGES: Final = 200
 _DECISIONS: Final = ("apply", "approve", "reject", "discard", "merge")
@@ -26,7 +27,7 @@ async def show_review(visit: Visit) -> web.Response:
 
 async def _render(visit: Visit, draft: str, typed: Mapping[str, str], **values: Any) -> web.Response:
     try:
-        review = await visit.get("/tables/review", draft=draft, limit=SHOWN_CHANGES)
+        review = await visit.get(Review, "/tables/review", draft=draft, limit=SHOWN_CHANGES)
     except Refused as error:
         return leave_ended_draft(visit, error)
     return visit.render("tables/review.html", **review, typed=typed, **values)
@@ -43,7 +44,7 @@ async def decide(decision: str, visit: Visit) -> web.Response:
     elif decision == "merge":
         fields["prefer"] = form.get("prefer")
     try:
-        outcome = await visit.post(f"/tables/{decision}", **fields)
+        outcome = await visit.post(Outcome, f"/tables/{decision}", **fields)
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)
         return await _render(visit, draft, form, notice=notice, http_status=error.status)

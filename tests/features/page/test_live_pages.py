@@ -15,6 +15,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from esb.admin.access.rights import FIND_PRINCIPAL, Principal
 from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
+from esb.admin.monitoring.status import BusStatus
 from esb.features.page import live
 from esb.features.page.page_part import Page
 from esb.features.page.visit import Visit
@@ -40,7 +41,7 @@ class Room:
         return self.response
 
     async def _view(self, visit: Visit) -> web.Response:
-        status = await visit.get("/status")
+        status = await visit.get(BusStatus, "/status")
         return web.Response(text=f"{visit.principal.name} sees\n{status['waiting']}")
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
