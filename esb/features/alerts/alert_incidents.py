@@ -12,8 +12,8 @@ from esb.engine.store.sqlite import cursor_table
 _SOURCE = "alert incidents"
 
 
-def read_incidents(db: sqlite3.Connection) -> list[bytes]:
-    """All incidents, open and resolved."""
+def read_stored(db: sqlite3.Connection) -> list[bytes]:
+    """This store's copy of all incidents, open and resolved. Each is a JSON object with `id` and `revised`."""
     return list(cursor_table.read_all(db, _SOURCE).values())
 
 

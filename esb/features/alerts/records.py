@@ -100,7 +100,7 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
 
 async def read_incidents(query: Query) -> list[AlertIncident]:
     """The incidents in a store, the newest first."""
-    found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_incidents))
+    found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_stored))
     return sorted(found, key=lambda item: (item.opened, item.id), reverse=True)
 
 

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.admin.control_bus import ControlBus
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.admin.serializers import ProblemJson
     from esb.engine.bus import Bus
 
 
@@ -27,6 +29,13 @@ def esb_open(bus: Bus) -> None:
 @hook
 def esb_status() -> StatusPart:
     from esb.admin.monitoring.status_part import StatusPart
+
+    return StatusPart(problems=_list_problems)
+
+
+async def _list_problems(control: ControlBus) -> list[ProblemJson]:
+    if control.config.bus.encrypt is None:
+        return []
     from esb.features.encryption.status import encryption_problems
 
-    return StatusPart(problems=encryption_problems)
+    return await encryption_problems(control)

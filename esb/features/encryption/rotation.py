@@ -22,8 +22,8 @@ async def add_keys(store: Store, keys: Keys) -> None:
 
 
 async def use_keys(store: Store, keys: Keys) -> None:
-    """Replaces the keys, of which the first seals from now on. No conversion may run meanwhile. Raises StoreError, and
-    StoreKeyMissing when the store needs another key."""
+    """Replaces the keys in all parts of the store at one moment. The first seals from now on. No conversion may run
+    meanwhile. Raises StoreError, and StoreKeyMissing when the store needs another key."""
     await add_keys(store, keys)
     try:
         async with store.readers.paused():  # a query would look for the index of one key in the rows of the other

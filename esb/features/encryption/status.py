@@ -13,13 +13,12 @@ from esb.config.model import Config
 from esb.config.store_key import store_cipher
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.errors import SecretMissing
+from esb.features.encryption.conversion import Conversion, describe_progress
 from esb.message.cipher import Cipher
 
 
 async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
     """An operator removes an old key when the status has none of these."""
-    if control.config.bus.encrypt is None:
-        return []
     running = None if control.bus is None else control.bus.store.cipher
     stored = await control.query(read_keys)  # once: a rotation between two reads would hide both reasons
     reasons = [
@@ -35,8 +34,6 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def _describe_conversion(control: ControlBus) -> str:
-    from esb.features.encryption.conversion import Conversion, describe_progress
-
     conversion = None if control.bus is None else control.bus.parts.find(Conversion)
     reason = await control.query(describe_progress, "" if conversion is None else conversion.activity)
     return f"{reason}; it waits: {conversion.error}" if reason and conversion and conversion.error else reason

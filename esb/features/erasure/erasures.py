@@ -128,7 +128,7 @@ class Erasures:
                 if item.subject is not None and (plan.erased or not plan.waiting):
                     await self._run(partial(erasure.erase_rest, sources=self.sources(config), receipt=item.id))
                     log.info("erasure %s: %d more messages are erased", item.id, len(plan.erased))
-            if await store.read(purge.is_due):
+            if await store.read(purge.is_purge_due):
                 async with self._turn:
                     self._not_purged = await self._purge()
         if self._not_purged:

@@ -17,7 +17,8 @@ PROBLEM_INTERVAL_S: Final = 30.0
 
 
 class HoldComparison:
-    """A store without holds asks nobody."""
+    """Reports the nodes that lack a legal hold of this store: each has its own copy, and would delete the messages. A
+    store without holds asks nobody."""
 
     def __init__(self, store: Store, membership: Peers) -> None:
         self._store = store

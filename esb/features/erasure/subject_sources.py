@@ -15,6 +15,7 @@ from esb.message.config_format import ConfigFormat
 
 
 def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
+    """Tells the search for a subject which routes and targets need special care."""
     routes = config.routes
     reached = {name: RouteGraph(routes, ALL_EDGES).reached([name]) for name in routes}
     keyed: defaultdict[str, set[str]] = defaultdict(set)

@@ -26,7 +26,7 @@ class Checked(NamedTuple):
 
 
 def list_checked(config: Config) -> Iterator[Checked]:
-    """The bus, its routes and its targets."""
+    """The values that rules see: the bus, its routes and its targets."""
     links = build_graph(config).routes
     classes = find_classes(config, (config.snapshot_folder or config.folder) / "contracts")
     reached = {item.name: list_targets(item.to, config) for item in links}

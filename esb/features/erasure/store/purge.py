@@ -7,7 +7,7 @@ import sqlite3
 from esb.engine.store.outbox.transaction import Transaction
 
 
-def is_due(db: sqlite3.Connection) -> bool:
+def is_purge_due(db: sqlite3.Connection) -> bool:
     """Whether the bytes of an erasure may still be in the files."""
     return db.execute("SELECT 1 FROM erasure WHERE NOT is_purged").fetchone() is not None
 
