@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal, get_args
 
@@ -12,7 +14,10 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import IncidentJson
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
-from esb.features.alerts import alert_incidents
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+_SOURCE = "alert incidents"
 
 Event = Literal["opened", "escalated", "worsened", "reminder", "resolved", "test"]
 Kind = Literal[
@@ -27,6 +32,24 @@ MAX_RESOLVED: Final = 100
 """Resolved incidents that are kept."""
 
 FindingKey = tuple[str, str, Kind]
+
+
+def read_stored(db: sqlite3.Connection) -> list[bytes]:
+    """This store's copy of all incidents, open and resolved. Each is a JSON object with `id` and `revised`."""
+    return list(cursor_table.read_all(db, _SOURCE).values())
+
+
+def save_incidents(transaction: Transaction, incidents: Mapping[str, bytes]) -> None:
+    """Saves incidents by their ids, unless the stored one was revised later."""
+    for name, value in incidents.items():
+        stored = cursor_table.read(transaction.db, _SOURCE, name)
+        if stored is None or json.loads(value)["revised"] > json.loads(stored)["revised"]:
+            cursor_table.save(transaction.db, _SOURCE, name, value)
+
+
+def delete_incidents(transaction: Transaction, ids: Iterable[str]) -> None:
+    """Deletes these incidents."""
+    cursor_table.delete(transaction.db, _SOURCE, *ids)
 
 
 class Finding(Struct, frozen=True, kw_only=True):
@@ -100,7 +123,7 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
 
 async def read_incidents(query: Query) -> list[AlertIncident]:
     """The incidents in a store, the newest first."""
-    found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(alert_incidents.read_stored))
+    found = (msgspec.json.decode(data, type=AlertIncident) for data in await query(read_stored))
     return sorted(found, key=lambda item: (item.opened, item.id), reverse=True)
 
 

@@ -24,12 +24,20 @@ from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected
 from esb.errors import Busy, EsbError, describe
-from esb.features.alerts import alert_incidents
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.conditions import Observation, check_conditions
 from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents
 from esb.features.alerts.notification import describe_incident
-from esb.features.alerts.records import AlertIncident, Finding, FindingKey, Notice, list_forgotten, read_incidents
+from esb.features.alerts.records import (
+    AlertIncident,
+    Finding,
+    FindingKey,
+    Notice,
+    delete_incidents,
+    list_forgotten,
+    read_incidents,
+    save_incidents,
+)
 from esb.features.alerts.trends import Trends
 
 log = logging.getLogger("esb.alerts")
@@ -235,6 +243,6 @@ async def _store(bus: Bus, incidents: Sequence[AlertIncident]) -> None:
         return
     with suppress(EsbError):
         rows = {item.id: msgspec.json.encode(item) for item in incidents}
-        await bus.store.write(partial(alert_incidents.save_incidents, incidents=rows))
+        await bus.store.write(partial(save_incidents, incidents=rows))
         if forgotten := list_forgotten(await read_incidents(bus.store.query)):
-            await bus.store.write(partial(alert_incidents.delete_incidents, ids=forgotten))
+            await bus.store.write(partial(delete_incidents, ids=forgotten))

@@ -9,28 +9,95 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
 from esb.config.sealed_files import convert_sealed_files
 from esb.engine.store.encryption import key_records
+from esb.engine.store.encryption.columns import SEALED
 from esb.engine.store.encryption.key_records import NO_KEY, StoreKeys
+from esb.engine.store.encryption.resealing import RowKey, Table, key_prefix
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.sqlite.purge import empty_wal, purge_database
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe
-from esb.features.encryption import row_conversion
-from esb.features.encryption.row_conversion import Position
+
+TABLES: Final = tuple(name for name in SEALED if name != "conversion")
 
 log = logging.getLogger("esb.store")
 T = TypeVar("T")
 
 RETRY_DELAY_S: Final = 30.0
 SCAN_TIMEOUT_S: Final = 3600.0
+
+
+class Position(Struct, frozen=True):
+    """How far the conversion has come: the tables that are `finished`, and in the next one the key of the last row that
+    is done. Rows behind `last` were written with the current key."""
+
+    finished: tuple[str, ...] = ()
+    after: RowKey | None = None
+    last: RowKey | None = None
+    rows: int = 0
+    total: int = 0
+
+    @property
+    def table(self) -> str | None:
+        """None when all are finished."""
+        return next((name for name in TABLES if name not in self.finished), None)
+
+
+def read_position(db: sqlite3.Connection) -> Position:
+    found = db.execute("SELECT position FROM conversion").fetchone()
+    return Position() if found is None else msgspec.msgpack.decode(found[0], type=Position)
+
+
+def save_position(db: sqlite3.Connection, position: Position) -> None:
+    db.execute("INSERT OR REPLACE INTO conversion (id, position) VALUES (1, ?)", (msgspec.msgpack.encode(position),))
+
+
+def convert_chunk(db: sqlite3.Connection) -> Position:
+    """Converts the next rows and saves the position behind them, in the open transaction."""
+    at = read_position(db)
+    if at.table is None:
+        return at
+    table = Table(db, at.table)
+    last = at.last or table.last_key()
+    keys = [] if last is None else table.convert_next(at.after, last)
+    if keys:
+        at = replace(at, after=keys[-1], last=last, rows=at.rows + len(keys))
+    else:
+        at = Position((*at.finished, table.name), rows=at.rows, total=at.total)
+    save_position(db, at)
+    return at
+
+
+def count_rows(db: sqlite3.Connection) -> int:
+    """The rows of all tables that have sealed columns."""
+    return sum(db.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in TABLES)
+
+
+def find_unconverted(db: sqlite3.Connection, key_ids: Sequence[str]) -> list[str]:
+    """The tables in which a value has one of these keys."""
+    found = []
+    for name in TABLES:
+        marks = [
+            f"instr(CAST(substr({column}, 1, 300) AS BLOB), x'{prefix.hex()}')"
+            for column in Table(db, name).sealed
+            for key_id in key_ids
+            for prefix in (key_prefix(key_id, str).encode(), key_prefix(key_id, bytes))
+        ]
+        if marks and db.execute(f"SELECT 1 FROM {name} WHERE {' OR '.join(marks)} LIMIT 1").fetchone():
+            found.append(name)
+    return found
 
 
 class Conversion:
@@ -77,8 +144,8 @@ class Conversion:
 
     async def _convert_rows(self) -> None:
         await self._writer.run_outside_transaction(lambda db: db.execute("PRAGMA secure_delete = ON").fetchall())
-        if not (await self._scan(row_conversion.read_position)).total:
-            await self._writer.enqueue_transaction(partial(_restart, total=await self._scan(row_conversion.count_rows)))
+        if not (await self._scan(read_position)).total:
+            await self._writer.enqueue_transaction(partial(_restart, total=await self._scan(count_rows)))
         while (await self._writer.enqueue_transaction(_convert_chunk)).table is not None:
             self.error = ""
 
@@ -96,7 +163,7 @@ class Conversion:
         """A value with a key that is then forgotten would be lost."""
         self.activity = "checking the rows"
         earlier = [name for name in self._store.keys.earlier if name != NO_KEY]
-        if tables := await self._scan(partial(row_conversion.find_unconverted, key_ids=earlier)):
+        if tables := await self._scan(partial(find_unconverted, key_ids=earlier)):
             await self._writer.enqueue_transaction(partial(_restart, total=0))
             raise StoreError(f"values in {', '.join(tables)} still have an earlier key")
 
@@ -121,11 +188,11 @@ async def _run_to_its_end(job: Callable[[], None]) -> None:
 
 
 def _convert_chunk(transaction: Transaction) -> Position:
-    return row_conversion.convert_chunk(transaction.db)
+    return convert_chunk(transaction.db)
 
 
 def _restart(transaction: Transaction, total: int) -> None:
-    row_conversion.save_position(transaction.db, Position(total=total))
+    save_position(transaction.db, Position(total=total))
 
 
 def _remove_old_bytes(db: sqlite3.Connection, folder: Path, keys: StoreKeys) -> None:
@@ -147,7 +214,7 @@ def describe_progress(db: sqlite3.Connection, activity: str = "") -> str:
     keys = key_records.read_keys(db)
     if not keys.earlier:
         return ""
-    at = row_conversion.read_position(db)
+    at = read_position(db)
     total = at.rows if at.table is None else max(at.total, at.rows + 1)
     rows = f"{100 * at.rows // total}% ({at.rows} of {total} rows)" if at.total and total else "0%"
     text = f"converting to the key {keys.current}: {rows}{f', {activity}' if activity else ''}"

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sqlite3
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,17 +19,20 @@ from esb.config.locations import bus_data_folder
 from esb.config.sealed_files import convert_sealed_files
 from esb.config.store_key import store_cipher
 from esb.engine.running_config import RunningConfig
+from esb.engine.store.encryption import key_records, resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
+from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.opening import open_store
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.engine.store.store import Store
+from esb.engine.store.writer import CommitUnknown
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, SecretMissing, StoreError, StoreLocked, describe
-from esb.features.encryption import rotation
 from esb.features.encryption.conversion import Conversion
 from esb.keys import Keys
+from esb.message.cipher import KeyedCipher
 from esb.plugin.secret_readers import RENEW_AFTER_S
 from esb.redaction import PluginReference
 
@@ -37,6 +43,52 @@ log = logging.getLogger("esb.store")
 CHECK_INTERVAL_S: Final = 2.0
 SETTLE_S: Final = 10.0
 HEALTH_COMPONENT: Final = "encryption.key"
+
+
+async def add_keys(store: Store, keys: Keys) -> None:
+    """Lets an encrypted store open values of these keys too. It seals with the same key. Raises StoreError."""
+    await store.writer.run_outside_transaction(partial(_add_keys, keys=keys))
+
+
+async def use_keys(store: Store, keys: Keys) -> None:
+    """Replaces the keys in all parts of the store at one moment. The first seals from now on. No conversion may run
+    meanwhile. Raises StoreError, and StoreKeyMissing when the store needs another key."""
+    await add_keys(store, keys)
+    try:
+        async with store.readers.paused():  # a query would look for the index of one key in the rows of the other
+            await store.writer.run_outside_transaction(partial(_use_keys, keys=keys, file=store.folder / DATABASE_NAME))
+    finally:
+        store.keys = await store.read(key_records.read_keys)
+
+
+def _add_keys(db: sqlite3.Connection, keys: Keys) -> None:
+    assert isinstance(db, SealingConnection) and isinstance(db.cipher, KeyedCipher)
+    db.cipher.use(db.cipher.keys.with_others(keys))
+
+
+def _use_keys(db: sqlite3.Connection, keys: Keys, file: Path) -> None:
+    """The shared cipher changes after the commit: no file may get a key that the store does not name."""
+    assert isinstance(db, SealingConnection) and isinstance(db.cipher, KeyedCipher)
+    shared, new = db.cipher, KeyedCipher(keys)
+    key_records.check_keys(key_records.read_keys(db), new, file)
+    db.execute("BEGIN IMMEDIATE")
+    try:
+        db.cipher = new
+        resealing.begin(db)
+        _commit(db)
+        shared.use(keys)
+    finally:
+        db.cipher = db.indexer = shared
+        if db.in_transaction:
+            with suppress(sqlite3.Error):  # the error before it says more
+                db.execute("ROLLBACK")
+
+
+def _commit(db: sqlite3.Connection) -> None:
+    try:
+        db.execute("COMMIT")
+    except sqlite3.Error as error:
+        raise CommitUnknown(error) from error
 
 
 async def encrypt_data_folder(store: Store, conversion: Conversion, health: Callable[[str, str, str], None]) -> None:
@@ -109,7 +161,7 @@ class KeyWatcher:
     async def _check(self) -> None:
         keys, now = await self._read_changed_keys(), self._store.clock.now()
         if keys is not None and keys != self._seen:
-            await rotation.add_keys(self._store, keys)
+            await add_keys(self._store, keys)
             self._seen_at = now
         elif keys is not None and now - self._seen_at >= self._settle_s():
             await self._use(keys)
@@ -145,7 +197,7 @@ class KeyWatcher:
         self._converting.cancel()
         await asyncio.wait((self._converting,))
         try:
-            await rotation.use_keys(self._store, keys)
+            await use_keys(self._store, keys)
         except EsbError:
             self._converting = self._start_conversion()
             raise

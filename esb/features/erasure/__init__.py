@@ -21,8 +21,7 @@ NEEDS = ("caller_limits", "cluster", "replay")
 @hook
 def esb_open(bus: Bus) -> None:
     """Adds three jobs. Pruning keeps all that a hold may cover, until the first job has listed its messages."""
-    from esb.features.erasure.erasures import Erasures, RunningParts
-    from esb.features.erasure.hold_comparison import HoldComparison
+    from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
 
     erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged)))
     comparison = HoldComparison(bus.store, bus.cluster.membership)

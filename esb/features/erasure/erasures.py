@@ -4,8 +4,9 @@ and the purge of the files."""
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import nullcontext
 from functools import partial
@@ -14,20 +15,30 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.config.model import Config
+from esb.config.model import Config, RouteSpec
+from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.sections.part_keys import find_split, part_keys
+from esb.config.sections.topics import local_subscriptions, remote_subscriptions
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.outbound import Outbound
+from esb.engine.peers import Peers
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
 from esb.features.cluster.nodes.receipts import erase_receipts
-from esb.features.erasure.store import erasure, holds, purge
+from esb.features.erasure.store import erasure, holds
 from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Sources
 from esb.features.erasure.store.subject import Subject
-from esb.features.erasure.subject_sources import describe_sources
+from esb.message.config_format import ConfigFormat
+
+COMPARE_INTERVAL_S: Final = 900.0
+PROBLEM_INTERVAL_S: Final = 30.0
+"""Seconds between two comparisons while a node lacks a hold."""
 
 log = logging.getLogger("esb.store")
 
@@ -37,6 +48,73 @@ FINISH_INTERVAL_S: Final = 900.0
 """Seconds between two attempts to finish erasures. Each purge holds up the store."""
 PAUSE_FACTOR: Final = 20
 """After a search for the messages of the holds the next one waits at least this many times as long."""
+
+
+class HoldComparison:
+    """Reports the nodes that lack a legal hold of this store: each has its own copy, and would delete the messages. A
+    store without holds asks nobody."""
+
+    def __init__(self, store: Store, membership: Peers) -> None:
+        self._store = store
+        self._membership = membership
+        self._compared: tuple[set[str], set[str]] = (set(), set())
+        self._due = -inf
+        self._problem = ""
+
+    async def check(self) -> None:
+        """Compares again when the holds or the members have changed. Raises EsbError while a node lacks a hold."""
+        members, now = set(self._membership.other_ids), self._store.clock.now()
+        if not members or not (names := set(await self._store.read(read_held_routes))):
+            return
+        if (names, members) != self._compared or now >= self._due:
+            replies = (await self._membership.request("GET", "/subject/holds", b"{}")).replies
+            self._problem = "; ".join(
+                f"node {node} lacks the legal hold {', '.join(sorted(lacking))}"
+                for node, (status, body) in sorted(replies.items())
+                if status in (200, 404) and (lacking := names - _read_names(body))
+            )
+            self._compared = names, members
+            self._due = now + (PROBLEM_INTERVAL_S if self._problem else COMPARE_INTERVAL_S)
+        if self._problem:
+            raise EsbError(f"{self._problem}: place or release it again")
+
+
+def _read_names(response: bytes) -> set[str]:
+    """A node of a version without holds has none."""
+    return {item["name"] for item in json.loads(response).get("holds", ())}
+
+
+def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
+    """Tells the search for a subject which routes and targets need special care."""
+    routes = config.routes
+    reached = {name: RouteGraph(routes, ALL_EDGES).reached([name]) for name in routes}
+    keyed: defaultdict[str, set[str]] = defaultdict(set)
+    splitting: defaultdict[str, set[str]] = defaultdict(set)
+    for name, following in reached.items():
+        for route in following:
+            for key in (*route.keys, *part_keys(route)):
+                keyed[key].add(name)
+            for key in _keys_behind_split(route, reached[route.name]):
+                splitting[key].add(name)
+    return Sources(
+        bodies=bodies,
+        keyed_routes=dict(keyed),
+        splitting_routes=dict(splitting),
+        subscribers={route.name for route, _ in (*local_subscriptions(config), *remote_subscriptions(config))},
+        referring={name for name, route in routes.items() if _makes_references(config, route)},
+        answering_by_place={name for name, target in config.targets.items() if target.batch and target.batch.each},
+        keys_by_value=ConfigFormat(config.format).applies("keys of messages"),
+    )
+
+
+def _keys_behind_split(route: RouteSpec, reached: list[RouteSpec]) -> set[str]:
+    if find_split(route) is None:
+        return set()
+    return {*part_keys(route), *(key for other in reached if other is not route for key in other.keys)}
+
+
+def _makes_references(config: Config, route: RouteSpec) -> bool:
+    return any(step.effect.body == "reference" for step in steps_before_delivery(route, config.targets))
 
 
 class RunningParts(Struct, frozen=True):
@@ -110,7 +188,7 @@ class Erasures:
         self._finish_at = self._store.clock.now() + FINISH_INTERVAL_S
         try:
             await self._store.maintenance.purge()
-            await self._store.write(purge.mark_purged)
+            await self._store.write(erasure.mark_purged)
         except StoreError as error:
             return str(error)
         return ""
@@ -128,7 +206,7 @@ class Erasures:
                 if item.subject is not None and (plan.erased or not plan.waiting):
                     await self._run(partial(erasure.erase_rest, sources=self.sources(config), receipt=item.id))
                     log.info("erasure %s: %d more messages are erased", item.id, len(plan.erased))
-            if await store.read(purge.is_purge_due):
+            if await store.read(erasure.is_purge_due):
                 async with self._turn:
                     self._not_purged = await self._purge()
         if self._not_purged:

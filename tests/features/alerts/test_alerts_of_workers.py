@@ -14,7 +14,7 @@ from support.waiting import until
 
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import worker_folder
-from esb.features.alerts.alert_incidents import read_incidents
+from esb.features.alerts.records import read_stored
 
 pytestmark = pytest.mark.slow
 
@@ -40,7 +40,7 @@ to = ["erp"]
 
 def is_notified_in_store_of(worker: int, folder: Path) -> bool:
     with open_reader(worker_folder(folder / "var", worker)) as reader:
-        return [json.loads(item)["unsent"] for item in reader.query(read_incidents)] == [[]]
+        return [json.loads(item)["unsent"] for item in reader.query(read_stored)] == [[]]
 
 
 async def test_workers_notify_once_and_resolve_the_incident_after_a_restart(tmp_path: Path) -> None:

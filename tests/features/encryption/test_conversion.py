@@ -31,7 +31,7 @@ from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.store import Store
 from esb.errors import Conflict, StoreError, StoreKeyMissing
 from esb.features.cluster.store import cluster_keys
-from esb.features.encryption import conversion, rotation, row_conversion
+from esb.features.encryption import conversion, key_watcher
 from esb.features.encryption.conversion import Conversion, describe_progress
 from esb.message.cipher import NO_CIPHER, Cipher
 
@@ -78,7 +78,7 @@ async def fill(folder: Path, *keys: str) -> None:
 
 
 def plain_rows(db: sqlite3.Connection) -> dict[str, set[tuple[Any, ...]]]:
-    found = {name: db.execute(f"SELECT * FROM {name}").fetchall() for name in (*row_conversion.TABLES, "held_group")}
+    found = {name: db.execute(f"SELECT * FROM {name}").fetchall() for name in (*conversion.TABLES, "held_group")}
     for name in KEY_TABLES:
         found[name] = [(*key_names.open_name(cipher_of_connection(db), row[:2]), *row[2:]) for row in found[name]]
     return {name: set(rows) for name, rows in found.items()}
@@ -93,8 +93,8 @@ def readable(folder: Path) -> Iterator[str]:
     return (name for name, content in files(folder).items() if re.search(rb"Jane|jane[-. ?]", content))
 
 
-async def convert_chunks(store: Store, count: int) -> row_conversion.Position:
-    return [await store.write(lambda tx: row_conversion.convert_chunk(tx.db)) for _ in range(count)][-1]
+async def convert_chunks(store: Store, count: int) -> conversion.Position:
+    return [await store.write(lambda tx: conversion.convert_chunk(tx.db)) for _ in range(count)][-1]
 
 
 async def test_a_new_store_has_no_readable_value_and_nothing_to_convert(tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: 
 async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path, before: tuple[str, ...]) -> None:
     await fill(tmp_path, *before)
     seen: list[Any] = []
-    at = row_conversion.Position()
+    at = conversion.Position()
     while at.table is not None:
         async with opened(tmp_path, cipher=cipher(NEW_KEY, *before)) as store:
             at = await convert_chunks(store, 5)
@@ -147,7 +147,7 @@ async def test_keys_lines_and_groups_hold_in_the_middle_of_a_conversion(
     await fill(tmp_path, *before)
     async with opened(tmp_path, cipher=cipher(*at_start)) as store:
         if NEW_KEY not in at_start:
-            await rotation.use_keys(store, cipher(NEW_KEY, OLD_KEY).keys)
+            await key_watcher.use_keys(store, cipher(NEW_KEY, OLD_KEY).keys)
         assert (await convert_chunks(store, chunks)).table is not None
         assert [(await order(store, n)).duplicate for n in range(9)] == [True] * 9
         with pytest.raises(Conflict, match="Jane-once-9"):
@@ -185,7 +185,7 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
     await fill(tmp_path, OLD_KEY)
     new, old = cipher(NEW_KEY).key_id, cipher(OLD_KEY).key_id
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
-        await store.write(lambda tx: row_conversion.save_position(tx.db, row_conversion.Position(total=80)))
+        await store.write(lambda tx: conversion.save_position(tx.db, conversion.Position(total=80)))
         await convert_chunks(store, 2)
         expected = f"converting to the key {new}: 10% (8 of 80 rows); keep the key {old} until it is done"
         assert await store.query(describe_progress) == expected
@@ -194,8 +194,8 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
 async def test_an_earlier_key_is_kept_while_a_value_has_it(tmp_path: Path) -> None:
     await fill(tmp_path, OLD_KEY)
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
-        skipped = row_conversion.Position(("ledger",), total=1)
-        await store.write(lambda tx: row_conversion.save_position(tx.db, skipped))
+        skipped = conversion.Position(("ledger",), total=1)
+        await store.write(lambda tx: conversion.save_position(tx.db, skipped))
         with pytest.raises(StoreError, match="values in ledger still have an earlier key"):
             await Conversion(store).run_once()
         assert len(rows_of(tmp_path, "SELECT id FROM store_key")) == 2

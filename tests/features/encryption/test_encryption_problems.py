@@ -14,7 +14,7 @@ from support.waiting import record_calls, until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.health import list_problems, read_readiness
 from esb.engine.store.reader import Readers
-from esb.features.encryption import rotation
+from esb.features.encryption import key_watcher
 from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.status import encryption_problems
 from esb.testing.harness import Harness
@@ -41,7 +41,7 @@ async def test_a_changed_secret_is_a_problem_until_the_store_has_its_key(tmp_pat
         ):
             encrypting("", tmp_path, *keys)
             assert (await reasons(bus)).startswith(words)
-    assert rotation.replace(WAIT, "start the bus") in " ".join((await command(tmp_path, "status")).split())
+    assert key_watcher.replace(WAIT, "start the bus") in " ".join((await command(tmp_path, "status")).split())
 
 
 async def test_temporary_files_in_the_data_folder_are_a_problem(
@@ -58,7 +58,7 @@ async def test_a_status_that_is_asked_for_while_the_key_changes_shows_the_conver
         store, control = bus.bus.store, create_control_bus(bus.bus)
         encrypting("", tmp_path, NEW_KEY, OLD_KEY)
         with record_calls(Readers, "paused") as pauses:
-            changing = asyncio.create_task(rotation.use_keys(store, cipher_of(NEW_KEY, OLD_KEY).keys))
+            changing = asyncio.create_task(key_watcher.use_keys(store, cipher_of(NEW_KEY, OLD_KEY).keys))
             await until(lambda: pauses.begun, pause=0)
         assert not Conversion(store).is_pending
         problems = await encryption_problems(control)

@@ -13,7 +13,7 @@ from support.waiting import record_calls, until
 from esb.engine.store.encryption.key_records import read_keys
 from esb.engine.store.reader import Readers
 from esb.errors import StoreError, StoreFull
-from esb.features.encryption import rotation
+from esb.features.encryption import key_watcher
 from esb.features.encryption.conversion import Conversion
 from esb.features.encryption.key_watcher import CHECK_INTERVAL_S, HEALTH_COMPONENT, SETTLE_S, KeyWatcher
 from esb.testing.harness import Harness
@@ -96,7 +96,7 @@ async def test_a_change_that_fails_is_shown_and_tried_again(tmp_path: Path) -> N
         await send(bus)
         encrypting("", tmp_path, NEW_KEY, OLD_KEY)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(rotation, "use_keys", full)
+            patch.setattr(key_watcher, "use_keys", full)
             await keys_after(bus, SETTLE_S)
             await keys_after(bus, SETTLE_S)
         assert "the disk is full" in bus.bus.services.healths[HEALTH_COMPONENT].reason

@@ -22,7 +22,7 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing
-from esb.features.encryption import rotation
+from esb.features.encryption import key_watcher
 from esb.features.encryption.conversion import Conversion
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.registry import load_plugins
@@ -51,7 +51,7 @@ async def test_no_read_and_no_write_sees_a_mixture_of_keys(tmp_path: Path) -> No
 
     async def change() -> None:
         for keys in (BOTH.keys, cipher_of(OLD_KEY, NEW_KEY).keys) * 15 + (BOTH.keys,):
-            await rotation.use_keys(store, keys)
+            await key_watcher.use_keys(store, keys)
 
     async with opened(tmp_path, cipher=OLD) as store:
         await open_group(store)
@@ -77,7 +77,7 @@ async def test_the_change_waits_for_a_query_that_has_begun(tmp_path: Path) -> No
         await open_group(store)
         reading = asyncio.ensure_future(store.query(slow))
         await until(begun.is_set)
-        changing = asyncio.create_task(rotation.use_keys(store, BOTH.keys))
+        changing = asyncio.create_task(key_watcher.use_keys(store, BOTH.keys))
         for _ in range(5):
             await accept(store, "erp")
         assert store.cipher.key_id == OLD.key_id
@@ -90,7 +90,7 @@ async def test_the_change_waits_for_a_query_that_has_begun(tmp_path: Path) -> No
 async def test_a_reader_from_before_opens_values_of_the_new_key(tmp_path: Path) -> None:
     async with opened(tmp_path, cipher=OLD) as store:
         with open_reader(tmp_path) as reader:
-            await rotation.use_keys(store, BOTH.keys)
+            await key_watcher.use_keys(store, BOTH.keys)
             stored = await accept(store, "erp", data=b"Jane")
             assert reader.query(read_journey, stored.uid).body == b"Jane"
 
@@ -101,7 +101,7 @@ async def test_a_reader_of_another_process_fails_when_it_may_have_met_a_key_that
     async with opened(tmp_path, cipher=OLD) as store:
         monkeypatch.setattr("esb.engine.store.sqlite.open_checks.find_cipher", lambda folder: OLD)
         with pytest.raises(StoreKeyMissing, match=NEW.key_id), open_reader(tmp_path):
-            await rotation.use_keys(store, BOTH.keys)
+            await key_watcher.use_keys(store, BOTH.keys)
 
 
 async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_pat
     async with opened(tmp_path, cipher=OLD) as store:
         writing = asyncio.create_task(store.bodies.write(upload()))
         await halfway.wait()
-        await rotation.use_keys(store, BOTH.keys)
+        await key_watcher.use_keys(store, BOTH.keys)
         conversion = Conversion(store)
         converting = asyncio.create_task(conversion.run_once())
         await until(lambda: converting.done() or "being received" in conversion.activity)
@@ -132,7 +132,7 @@ async def test_a_key_that_the_store_needs_is_not_given_up(tmp_path: Path) -> Non
     async with opened(tmp_path, cipher=OLD) as store:
         assert not await waits_in_line(store)
         with pytest.raises(StoreKeyMissing, match=OLD.key_id):
-            await rotation.use_keys(store, NEW.keys)
+            await key_watcher.use_keys(store, NEW.keys)
         assert (store.cipher.key_id, Conversion(store).is_pending) == (OLD.key_id, False)
         assert await waits_in_line(store)
 
@@ -148,7 +148,7 @@ async def test_a_change_that_fails_leaves_the_old_key_in_use(tmp_path: Path, mon
         assert not await waits_in_line(store)
         monkeypatch.setattr(resealing, "begin", failing)
         with pytest.raises(StoreError):
-            await rotation.use_keys(store, BOTH.keys)
+            await key_watcher.use_keys(store, BOTH.keys)
         assert await waits_in_line(store)
         assert (store.cipher.key_id, rows_of(tmp_path, "SELECT id FROM store_key")) == (OLD.key_id, [(OLD.key_id,)])
 
@@ -161,12 +161,12 @@ async def test_after_a_commit_with_an_unknown_outcome_the_file_decides(
         db.execute(end)
         raise CommitUnknown(sqlite3.OperationalError("disk I/O error"))
 
-    monkeypatch.setattr(rotation, "_commit", unknown)
+    monkeypatch.setattr(key_watcher, "_commit", unknown)
     async with opened(tmp_path, cipher=OLD) as store:
         await open_group(store)
         assert not await waits_in_line(store)
         with pytest.raises(OutcomeUnknown):
-            await rotation.use_keys(store, BOTH.keys)
+            await key_watcher.use_keys(store, BOTH.keys)
         assert (store.cipher.key_id, store.keys.current) == (key_id, key_id)
         assert await waits_in_line(store)
         assert GROUP in await store.query(aggregates.read_groups, [GROUP])
@@ -182,6 +182,6 @@ async def test_a_worker_seals_shared_files_with_the_key_of_its_store(tmp_path: P
         workers.save_checkpoint("source", b"position")
         assert OLD.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"position"
         assert workers.read_checkpoint("source") == b"position"
-        await rotation.use_keys(store, BOTH.keys)
+        await key_watcher.use_keys(store, BOTH.keys)
         workers.save_checkpoint("source", b"later")
         assert NEW.open(workers.shared_file("source", "checkpoint").read_bytes()) == b"later"

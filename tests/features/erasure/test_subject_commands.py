@@ -22,7 +22,7 @@ from esb import Reply
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.store import message_queries
-from esb.features.erasure import hold_comparison
+from esb.features.erasure import erasures
 
 ANN, BOB = "Qzann7", "Qzbob7"
 SUBJECT = f"customer={ANN}-id"
@@ -185,7 +185,7 @@ async def test_an_erasure_reaches_the_groups_keys_and_receipts_of_other_nodes_an
 async def test_a_hold_reaches_all_nodes_and_status_names_a_node_that_lacks_it_or_cannot_erase(
     tmp_path: Path, broker: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hold_comparison, "PROBLEM_INTERVAL_S", 0)
+    monkeypatch.setattr(erasures, "PROBLEM_INTERVAL_S", 0)
     async with AsyncExitStack() as stack:
         a, b = await group(stack, tmp_path, broker.url, "a", "b", text=NODES)
         hold = ("subject", "hold", SUBJECT, "--name", "case", "--why", "lawsuit")

@@ -20,8 +20,7 @@ from esb.admin.store_access import writable_access
 from esb.cli import esb
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.errors import Rejected
-from esb.features.alerts.alert_incidents import save_incidents
-from esb.features.alerts.records import AlertIncident, Finding
+from esb.features.alerts.records import AlertIncident, Finding, save_incidents
 from esb.features.report.endpoints import report_period
 from esb.features.report.period_figures import period_start
 from esb.testing.harness import Harness, open_harness

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -20,15 +20,22 @@ from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
-from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, unpack_keys
+from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.engine.store.stages import is_at_step
 from esb.errors import EsbError
-from esb.features.erasure.store import batch_responses, groups, holds, traces
+from esb.features.erasure.store import batch_responses, holds, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
 from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
+
+_LAST, _HEADERS, _CALLER = 1, 2, 4
+"""Places in `about`, which is a `GroupOrigin`: the row of the last member, its headers, source fields and caller."""
+_REMOVE = "DELETE FROM item WHERE message IN (SELECT value FROM json_each(?)) RETURNING round, step, value IS NOT NULL"
+_SHRINK = "UPDATE state SET about = ?1, held = max(held - ?2, 0), since = iif(held > ?2, since, NULL) WHERE rowid = ?3"
+_NEWEST = """SELECT m.id, m.headers, m.source, m.caller FROM item i LEFT JOIN message m ON m.id = i.message
+WHERE i.round = ? AND i.step = ? ORDER BY i.message DESC LIMIT 1"""
 
 _IN = "(SELECT value FROM json_each(:ids))"
 _UNENDED: Final = (*WAITING_STATES, "dead")
@@ -53,6 +60,48 @@ AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 
 first attempt begins."""
 _ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND ({is_at_step("stage", "remote")}
 OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND nr >= {FIRST_REQUEST_NR} AND state IN {_UNENDED}))"""
+
+
+def read_members(db: sqlite3.Connection) -> set[int]:
+    """The rows of all messages that are in an open group."""
+    return {row for (row,) in db.execute("SELECT message FROM item")}
+
+
+def erase_from_groups(db: sqlite3.Connection, erased: Collection[int], is_own_key: Callable[[str], bool]) -> int:
+    """Returns the number of groups that have changed. An empty group is deleted when its key is the subject's, or when
+    it would make a message of nothing. The others keep their state: a stream must not forget its next number."""
+    removed = db.execute(_REMOVE, (msgspec.json.encode(list(erased)).decode(),)).fetchall()
+    counts = Counter((number, step) for number, step, _ in removed)
+    gathering = {(number, step) for number, step, has_value in removed if has_value}
+    changed = 0
+    for row, number, step, key, about in db.execute("SELECT rowid, round, step, key, about FROM state").fetchall():
+        origin = msgspec.msgpack.decode(about) if about else None
+        is_last = origin is not None and origin[_LAST] in erased
+        if not (is_last or counts[number, step]):
+            continue
+        changed += 1
+        newest = db.execute(_NEWEST, (number, step)).fetchone()
+        if newest is None and ((number, step) in gathering or is_own_key(key)):
+            db.execute("DELETE FROM state WHERE rowid = ?", (row,))
+            continue
+        if origin is not None and is_last:
+            last, headers, source, caller = newest or (None, None, None, None)
+            inherited = [unpack_values(headers), unpack_values(source), caller or ""]
+            origin[_LAST], origin[_HEADERS : _CALLER + 1] = last or origin[_LAST], inherited
+            about = pack(origin)
+        db.execute(_SHRINK, (about, counts[number, step], row))
+    return changed
+
+
+def is_purge_due(db: sqlite3.Connection) -> bool:
+    """Whether the bytes of an erasure may still be in the files."""
+    return db.execute("SELECT 1 FROM erasure WHERE NOT is_purged").fetchone() is not None
+
+
+def mark_purged(transaction: Transaction) -> None:
+    """Forgets the erasures that are complete now."""
+    transaction.db.execute("DELETE FROM erasure WHERE waits = 0")
+    transaction.db.execute("UPDATE erasure SET is_purged = 1")
 
 
 class OnHold(EsbError):
@@ -141,7 +190,7 @@ def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
     if not members:
         return Plan(family, {}, {})
     plan = Plan(family, {}, {}, holds.read_coverage(db, sources))
-    in_groups = groups.read_members(db)
+    in_groups = read_members(db)
     for item in members:
         if hold := plan.coverage.find_hold(item.row, item.route):
             why = f"legal hold {hold}"
@@ -243,7 +292,7 @@ def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str,
     db, rows, own = transaction.db, list(plan.erased), plan.family.own
     effects = count_effects(db, plan)
     own_keys = _read_keys(db, [row for row in rows if row in own])
-    effects.groups = groups.erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
+    effects.groups = erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
     effects.responses_on_hold = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
     traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
     _end_deliveries(transaction, rows)
