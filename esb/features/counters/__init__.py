@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
     from esb.engine.slots import Setup
+    from esb.features.counters.owner import CounterOwner
 
 NEEDS = ("workers", "cluster")
 
@@ -32,9 +33,9 @@ def esb_slots(setup: Setup) -> None:
 
 @hook
 def esb_open(bus: Bus) -> None:
-    from esb.features.counters.owner import CounterClient, choose_owner
+    from esb.features.counters.owner import CounterClient
 
-    client = bus.parts.add(CounterClient(choose_owner(bus), bus.store, bus.services.health))
+    client = bus.parts.add(CounterClient(_choose_owner(bus), bus.store, bus.services.health))
     bus.services.counters = client
     bus.background |= {"counters": client.run, "owner of the counters": client.owner.run}
 
@@ -53,3 +54,21 @@ def esb_status() -> StatusPart:
     from esb.features.counters.endpoints import list_problems
 
     return StatusPart(problems=list_problems)
+
+
+def _choose_owner(bus: Bus) -> CounterOwner:
+    """The way to the owner from this process, which from now on answers the requests of the others."""
+    from esb.features.counters.owner import CounterCall, LocalOwner, WorkerOwner
+
+    local, cluster = LocalOwner(bus.store), bus.cluster
+    if cluster.node.is_clustered:
+        from esb.features.counters.node_owner import join_nodes
+
+        return join_nodes(bus)
+    if cluster.workers.own_folder is None:
+        return local
+    from esb.features.workers.worker_group import WorkerGroup
+
+    assert isinstance(cluster.workers, WorkerGroup)
+    cluster.workers.add_handler(CounterCall, lambda call: local.request(call.request))
+    return WorkerOwner(bus.store, cluster.workers)

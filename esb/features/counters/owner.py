@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import Struct
 
-from esb.engine.bus import Bus
 from esb.engine.delivery.sender import NotAttempted, Unnumbered
 from esb.engine.routing.component_services import CounterService
 from esb.engine.store.counter_guards import is_owner
@@ -93,22 +92,6 @@ class WorkerOwner:
         if self._number is None:
             self._number = await asyncio.to_thread(find_counter_store, self._workers.folder)
         return self._number
-
-
-def choose_owner(bus: Bus) -> CounterOwner:
-    """The way to the owner from this process, which from now on answers the requests of the others."""
-    local, cluster = LocalOwner(bus.store), bus.cluster
-    if cluster.node.is_clustered:
-        from esb.features.counters.node_owner import join_nodes
-
-        return join_nodes(bus)
-    if cluster.workers.own_folder is None:
-        return local
-    from esb.features.workers.worker_group import WorkerGroup
-
-    assert isinstance(cluster.workers, WorkerGroup)
-    cluster.workers.add_handler(CounterCall, lambda call: local.request(call.request))
-    return WorkerOwner(bus.store, cluster.workers)
 
 
 class CounterClient(CounterService):

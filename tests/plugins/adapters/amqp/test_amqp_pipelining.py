@@ -23,7 +23,7 @@ from support.waiting import until
 
 from esb.admin.store import message_queries
 from esb.engine.bus import Bus
-from esb.engine.ingress import send_first
+from esb.engine.ingress import acceptor as send_first
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.store import unsaved_messages
 from esb.engine.store.outbox.accounting import check_accounting_now
