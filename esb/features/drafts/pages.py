@@ -136,7 +136,9 @@ async def show_plan(visit: Visit) -> web.Response:
         return visit.redirect(url(HOME, draft), Notice("info", "The draft changes nothing that runs."))
     nodes = [] if visit.refusal("GET", "/nodes") else (await visit.get(NodeList, "/nodes"))["nodes"]
     config = {"approve": plan["approve"], "approvers": plan["approvers"], "reload": "plan"}
-    return render_plan(visit, plan, moves, config=config, nodes=nodes, draft=plan["draft"], command=_no_command)
+    return render_plan(
+        visit, "drafts/plan.html", plan, moves, config=config, nodes=nodes, draft=plan["draft"], command=_no_command
+    )
 
 
 def _no_command(*words: str) -> str:

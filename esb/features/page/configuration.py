@@ -58,16 +58,16 @@ async def show_plan(visit: Visit) -> web.Response:
         visit.get(ConfigJson, "/config"),
         visit.get(NodeList, "/nodes"),
     )
-    return render_plan(visit, plan, moves, config=config, nodes=nodes["nodes"], draft=None)
+    return render_plan(visit, "config_plan.html", plan, moves, config=config, nodes=nodes["nodes"], draft=None)
 
 
 def render_plan(
-    visit: Visit, plan: SignedPlan | PlanHashes | PlanErrors, moves: list[str], **values: Any
+    visit: Visit, template: str, plan: SignedPlan | PlanHashes | PlanErrors, moves: list[str], **values: Any
 ) -> web.Response:
     """The page of a plan, for the files on disk or for a draft."""
     made = cast(SignedPlan, plan) if plan.get("hash") else None
     return visit.render(
-        "config_plan.html",
+        template,
         plan=plan,
         moves=moves,
         move_words=_move_words(moves),
