@@ -19,8 +19,15 @@ from esb.config.contracts.versions import VersionedContract
 from esb.config.model import Config, RouteSpec
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
-from esb.features.catalog.error_handling import describe_outcome, list_route_rules, list_target_rules
-from esb.features.catalog.inventory import RouteEntry, build_inventory, list_routes, without_logins
+from esb.features.catalog.inventory import (
+    RouteEntry,
+    build_inventory,
+    describe_outcome,
+    list_route_rules,
+    list_routes,
+    list_target_rules,
+    without_logins,
+)
 from esb.features.page.rendering import read_static_files, render
 
 BOX_WIDTH: Final = 208

@@ -1,16 +1,17 @@
-"""The shared parts of the pages of routes and targets: figures, problems, pause and resume."""
+"""The page of a route, and the parts that it shares with that of a target: figures, problems, pause and resume."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime, tzinfo
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from aiohttp import web
 
 from esb.admin.api.merge_responses import gaps_of
 from esb.admin.changes.config_view import RouteConfig, TargetConfig
+from esb.admin.messages.message_view import MessageList
 from esb.admin.monitoring.part_activity import Activity
 from esb.admin.operation.pauses import Paused, Resumed
 from esb.admin.request_parsing import BadRequest, check_name
@@ -18,10 +19,37 @@ from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
+from esb.features.page.page_part import list_parts
 from esb.features.page.rendering import command, url
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import Notice, Refused, Section, Visit
+
+RECENT_MESSAGES: Final = 10
 
 Scope = Literal["route", "target"]
+
+
+async def show_route(visit: Visit, **more: Any) -> web.Response:
+    name = visit.request.match_info["name"]
+    visit.routes = [name]
+    values, recent, facts = await asyncio.gather(
+        read_part(visit, "route"),
+        visit.get(MessageList, "/messages", route=name, limit=RECENT_MESSAGES),
+        _read_facts(visit, name),
+    )
+    return visit.render("route.html", messages=recent["messages"], facts=facts, **values, **more)
+
+
+async def _read_facts(visit: Visit, route: str) -> list[tuple[str, Section]]:
+    found = [await part.route_facts(visit, route) for part in list_parts() if part.route_facts]
+    return [fact for facts in found for fact in facts.items()]
+
+
+async def pause(visit: Visit) -> web.Response:
+    return await pause_part(visit, "route", show_route)
+
+
+async def resume(visit: Visit) -> web.Response:
+    return await resume_part(visit, "route")
 
 
 def part_url(scope: Scope, name: str) -> str:

@@ -55,10 +55,10 @@ def esb_endpoints() -> Sequence[Endpoint]:
 @hook
 def esb_pages() -> PagePart:
     from esb.features.page.page_part import PagePart
-    from esb.features.tables import grid_pages, pages, review_pages
+    from esb.features.tables import draft_pages, pages
 
     return PagePart(
-        pages=(*pages.PAGES, *grid_pages.PAGES, *review_pages.PAGES),
+        pages=(*pages.PAGES, *draft_pages.PAGES),
         menu=pages.MENU,
         queue_notice=pages.show_missing_of_causes,
         held_notice=pages.show_missing_of_message,

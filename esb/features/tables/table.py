@@ -13,8 +13,7 @@ from esb.config.sections.case_file import COLUMNS
 from esb.config.sections.csv_file import CsvFile, FileForm
 from esb.config.sections.table_uses import TableUse
 from esb.config.stored_tables import version_of
-from esb.features.tables.files.reading import read_table
-from esb.features.tables.files.rewriting import quote_cell, rewrite_table
+from esb.features.tables.files import quote_cell, read_table, rewrite_table
 from esb.features.tables.row_uses import KEY_SEPARATOR
 from esb.message.config_format import ConfigFormat
 from esb.message.value_rules import key_of

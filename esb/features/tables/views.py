@@ -25,8 +25,7 @@ from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
-from esb.features.tables.files.reading import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
-from esb.features.tables.files.rewriting import quote_cell
+from esb.features.tables.files import WORKBOOK_SUFFIX, quote_cell, refusing_as_decode_error, sheet_name
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
 from esb.features.tables.row_uses import UseRecorder

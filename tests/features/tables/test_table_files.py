@@ -10,8 +10,7 @@ import xlsxwriter
 
 from esb.config.sections.csv_file import FileForm
 from esb.errors import DecodeError
-from esb.features.tables.files.reading import read_table, read_upload
-from esb.features.tables.files.rewriting import rewrite_table
+from esb.features.tables.files import read_table, read_upload, rewrite_table
 from esb.features.tables.views import write_download
 
 ODD = [

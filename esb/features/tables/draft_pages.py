@@ -1,9 +1,11 @@
-"""The ways to a draft of a table: the grid with the requests of its script, an upload, a missing row, and undo."""
+"""The ways to a draft of a table: the grid with the requests of its script, an upload, a missing row, and undo.
+Then its review, and the decisions about it: apply, approve, send back, merge and discard."""
 
 from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -11,9 +13,13 @@ from aiohttp import web
 
 from esb.admin.request_parsing import BadRequest
 from esb.features.page.page_part import Page
+from esb.features.page.time_fields import with_offset
 from esb.features.page.visit import Notice, Refused, Visit
-from esb.features.tables.pages import ROWS_OF_PAGE, read_rows, refusal_notice, table_of, table_url
-from esb.features.tables.responses import DraftJson, Edited, Outcome, Rows, TableJson
+from esb.features.tables.pages import ROWS_OF_PAGE, as_sentences, read_rows, refusal_notice, table_of, table_url
+from esb.features.tables.responses import DraftJson, Edited, Outcome, Review, Rows, TableJson
+
+SHOWN_CHANGES: Final = 200
+_DECISIONS: Final = ("apply", "approve", "reject", "discard", "merge")
 
 _READ_ROWS: Final = 2 * ROWS_OF_PAGE
 """The script also knows the rows below its page: it inserts before them, and its rows can move there."""
@@ -125,6 +131,48 @@ async def undo(visit: Visit) -> web.Response:
     return visit.redirect(table_url(visit, "review", draft=edited["draft"]["id"]), notice)
 
 
+async def show_review(visit: Visit) -> web.Response:
+    if not (draft := visit.request.query.get("draft")):
+        return visit.redirect(table_url(visit, "edit"), Notice("info", "Nothing is changed yet."))
+    return await _render(visit, draft, {})
+
+
+async def _render(visit: Visit, draft: str, typed: Mapping[str, str], **values: Any) -> web.Response:
+    try:
+        review = await visit.get(Review, "/tables/review", draft=draft, limit=SHOWN_CHANGES)
+    except Refused as error:
+        return leave_ended_draft(visit, error)
+    return visit.render("tables/review.html", **review, typed=typed, **values)
+
+
+async def decide(decision: str, visit: Visit) -> web.Response:
+    """A refusal shows the draft as it is now, with the texts that were typed."""
+    form = await visit.form()
+    draft = form.get("draft", "")
+    fields: dict[str, Any] = {"draft": draft, "revision": parse_field(form, "revision", int)}
+    fields["reason"] = form.get("reason", "").strip()
+    if decision == "apply":
+        fields |= {"at": with_offset(form.get("at", ""), visit.site.zone()) or None, "update": "update" in form}
+    elif decision == "merge":
+        fields["prefer"] = form.get("prefer")
+    try:
+        outcome = await visit.post(Outcome, f"/tables/{decision}", **fields)
+    except Refused as error:
+        notice = refusal_notice("Nothing was done", error)
+        return await _render(visit, draft, form, notice=notice, http_status=error.status)
+    review = table_url(visit, "review", draft=draft)
+    if decision == "merge":
+        return visit.redirect(review, Notice("info", "The draft now builds on the other change. Check it once more."))
+    if outcome["state"] == "discarded":
+        return visit.redirect(table_url(visit), Notice("info", "The draft is discarded. The table is unchanged."))
+    if outcome["state"] != "applied":  # the review says what the draft waits for
+        warnings = as_sentences(outcome["warnings"])
+        return visit.redirect(review, Notice("attention", warnings) if warnings else None)
+    text = as_sentences(["the change is applied", *outcome["notes"], *outcome["warnings"]])
+    notice = Notice("attention" if outcome["warnings"] else "ok", text)
+    return visit.redirect(table_url(visit, "messages", change=outcome["change"]), notice)
+
+
 PAGES: Final = (
     Page("GET", "/ui/tables/{name}/edit", show_grid),
     Page("GET", "/ui/tables/{name}/cells", read_cells),
@@ -132,4 +180,6 @@ PAGES: Final = (
     Page("POST", "/ui/tables/{name}/upload", upload),
     Page("POST", "/ui/tables/{name}/add", add_row),
     Page("POST", "/ui/tables/{name}/undo", undo),
+    Page("GET", "/ui/tables/{name}/review", show_review),
+    *(Page("POST", f"/ui/tables/{{name}}/{decision}", partial(decide, decision)) for decision in _DECISIONS),
 )

@@ -1,1 +1,0 @@
-"""The files of tables as bytes: reading uploads, and rewriting a file with new rows."""
