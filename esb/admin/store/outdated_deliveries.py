@@ -134,7 +134,7 @@ def _find_conflict(
     if any(latest.get((item.target, item.order_key), 0) > message for item in added):
         return "overtaken"
     head = None if key is None else ordering.read_head(db, target, key)
-    return "blocked" if head and head[1] == "dead" and any(item.order_key is not None for item in added) else None
+    return "blocked" if head and head.state == "dead" and any(item.order_key is not None for item in added) else None
 
 
 def park_unsent(transaction: Transaction, reasons: Mapping[str, str], act: OperatorAction, *, skips: bool) -> list[str]:

@@ -57,7 +57,7 @@ def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, s
     row = db.execute(
         "SELECT m.uid, d.target, d.nr, d.round, d.state FROM delivery d JOIN message m ON m.id = d.message"
         " WHERE d.id = ?",
-        (None if head is None else head[0],),
+        (None if head is None else head.row,),
     ).fetchone()
     return None if row is None else (delivery_id(*row[:4]), row[4])
 

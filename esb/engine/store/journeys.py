@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.selects import Columns
 from esb.message.causes import Cause
 
 
@@ -96,15 +97,18 @@ class Journey(Struct, frozen=True, kw_only=True):
 MESSAGE_CAUSE = "(SELECT f.cause FROM message_facts f WHERE f.id = m.id)"
 DELIVERY_CAUSE = "(SELECT f.cause FROM delivery_facts f WHERE f.id = d.id)"
 """For the queries of commands: a store that is not migrated yet has no column `cause`, but has these views."""
-MESSAGE = f"""SELECT m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
-coalesce(b.size, 0), m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause
-FROM message m LEFT JOIN body b ON b.id = m.body"""
+_OF_MESSAGE = Columns(f"""m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
+coalesce(b.size, 0) AS size, m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause""")
+MESSAGE = f"""SELECT {_OF_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body"""
 """The columns that `message_row` reads."""
-_MORE = f"""SELECT m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()}, b.media,
-p.uid, r.uid, m.edited FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
+_OF_JOURNEY = Columns(f"""m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()},
+b.media, p.uid AS parent_uid, r.uid AS root_uid, m.edited""")
+_MORE = f"""SELECT {_OF_JOURNEY}
+FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
-_DELIVERY = """SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts, d.crashes,
-d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder FROM delivery d
+_OF_DELIVERY = Columns("""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts,
+d.crashes, d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder""")
+_DELIVERY = f"""SELECT {_OF_DELIVERY} FROM delivery d
 JOIN message m ON m.id = d.message"""
 _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
 
@@ -114,25 +118,26 @@ def list_routes(routes: Sequence[str] | None) -> str | None:
     return None if routes is None else json.dumps(routes)
 
 
-def message_row(row: Row) -> MessageRow:
+def message_row(cells: Row) -> MessageRow:
     """Builds a MessageRow from a row of the MESSAGE query."""
+    row = _OF_MESSAGE.read(cells)
     return MessageRow(
-        row=row[0],
-        uid=row[1],
-        made=row[2],
-        route=row[3],
-        state=row[4],
-        reason=row[5],
-        accepted_at=row[6],
-        closed_at=row[7],
-        size=row[8],
+        row=row.id,
+        uid=row.uid,
+        made=row.made,
+        route=row.route,
+        state=row.state,
+        reason=row.reason,
+        accepted_at=row.accepted_at,
+        closed_at=row.closed_at,
+        size=row.size,
         keys={
-            name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row[9]).items()
+            name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row.keys).items()
         },
-        part=row[10],
-        stage=row[11],
-        open=row[12],
-        cause=row[13],
+        part=row.part,
+        stage=row.stage,
+        open=row.open,
+        cause=row.cause,
     )
 
 
@@ -142,28 +147,28 @@ def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
     if row is None:
         return None
     message = message_row(row)
-    more = db.execute(_MORE, (message.row,)).fetchone()
+    more = _OF_JOURNEY.read(db.execute(_MORE, (message.row,)).fetchone())
     parts = db.execute(
         "SELECT state, count(*) FROM message WHERE parent = ? AND made = 'part' GROUP BY 1", (message.row,)
     )
     handed = db.execute(f"{MESSAGE} WHERE m.parent = ? AND m.made <> 'part' ORDER BY m.id", (message.row,))
     return Journey(
         message=message,
-        headers=unpack_texts(more[0]),
-        source=unpack_values(more[1]),
-        caller=more[2],
-        config_hash=more[3],
-        trace=more[4] or b"",
-        body_id=more[5],
-        body=more[6],
-        body_file=more[7],
-        media=more[8] or "",
-        parent=more[9],
-        root=more[10],
+        headers=unpack_texts(more.headers),
+        source=unpack_values(more.source),
+        caller=more.caller,
+        config_hash=more.table_hash,
+        trace=more.trace or b"",
+        body_id=more.body,
+        body=more.data,
+        body_file=more.file,
+        media=more.media or "",
+        parent=more.parent_uid,
+        root=more.root_uid,
         parts=dict(parts.fetchall()),
         handed=tuple(message_row(found) for found in handed.fetchall()),
         deliveries=tuple(list_deliveries(db, message=message.row, with_attempts=True)),
-        edited=more[11],
+        edited=more.edited,
     )
 
 
@@ -200,27 +205,28 @@ def list_deliveries(
     return [delivery_row(db, row, with_attempts=with_attempts) for row in rows]
 
 
-def delivery_row(db: sqlite3.Connection, row: Row, *, with_attempts: bool = False) -> DeliveryRow:
+def delivery_row(db: sqlite3.Connection, cells: Row, *, with_attempts: bool = False) -> DeliveryRow:
+    row = _OF_DELIVERY.read(cells)
     return DeliveryRow(
-        row=row[0],
-        id=delivery_id(row[1], row[2], row[3], row[4]),
-        uid=row[1],
-        route=row[5],
-        target=row[2],
-        state=row[6],
-        reason=row[7],
-        note=row[8],
-        attempts=row[9],
-        crashes=row[10],
-        due=row[11],
-        order_key=row[12],
-        accepted_at=row[13],
-        ended_at=row[14],
-        size=row[15],
-        edited=row[16] is not None,
-        fingerprint=row[17] or "",
-        node="" if is_queue_name(row[18]) else row[18],
-        attempt_rows=read_attempts(db, row[0]) if with_attempts else (),
+        row=row.id,
+        id=delivery_id(row.uid, row.target, row.nr, row.round),
+        uid=row.uid,
+        route=row.route,
+        target=row.target,
+        state=row.state,
+        reason=row.error,
+        note=row.note,
+        attempts=row.attempts,
+        crashes=row.crashes,
+        due=row.due,
+        order_key=row.order_key,
+        accepted_at=row.accepted_at,
+        ended_at=row.ended_at,
+        size=row.size,
+        edited=row.edited is not None,
+        fingerprint=row.fingerprint or "",
+        node="" if is_queue_name(row.holder) else row.holder,
+        attempt_rows=read_attempts(db, row.id) if with_attempts else (),
     )
 
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, read_history
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import select_value
 
 MAX_CHANGES: Final = 200_000
 """The newest changes that are read."""
@@ -67,8 +68,8 @@ def _first_row_since(db: sqlite3.Connection, at: float) -> int:
     low, high = 0, int(db.execute("SELECT coalesce(max(id), 0) + 1 FROM message").fetchone()[0])
     while low < high:
         middle = (low + high) // 2
-        found = db.execute(_ACCEPTED_AT, (middle,)).fetchone()
-        if found is None or found[0] >= at:
+        found = select_value(db, _ACCEPTED_AT, (middle,))
+        if found is None or found >= at:
             high = middle
         else:
             low = middle + 1

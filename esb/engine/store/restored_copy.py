@@ -16,6 +16,7 @@ from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
+from esb.engine.store.sqlite.selects import select_value
 
 log = logging.getLogger("esb.store")
 
@@ -56,12 +57,12 @@ def mark_copy(db: sqlite3.Connection, at: float) -> None:
 
 def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
     """The contents of a restored copy that was not started yet; None for any other store."""
-    found = db.execute("SELECT reason FROM pause WHERE scope = ?", (_COPY,)).fetchone()
+    found = select_value(db, "SELECT reason FROM pause WHERE scope = ?", (_COPY,))
     if found is None:
         return None
     deliveries = db.execute("SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')").fetchone()[0]
     messages = db.execute("SELECT count(*) FROM message WHERE stage <> ''").fetchone()[0]
-    return CopyMark(found[0], deliveries, messages, _count_counters(db))
+    return CopyMark(found, deliveries, messages, _count_counters(db))
 
 
 def _count_counters(db: sqlite3.Connection) -> int:
@@ -123,8 +124,8 @@ def start_copy(transaction: Transaction, folder: Path) -> None:
 def pause_each(transaction: Transaction, things: Iterable[tuple[str, str]]) -> None:
     """Turns the pause of the whole bus into one for each (scope, name), so that a person can resume them one by one. A
     person's own pause without an end is left as it is."""
-    found = transaction.db.execute("SELECT reason FROM pause WHERE scope = ?", (_BUS,)).fetchone()
+    found = select_value(transaction.db, "SELECT reason FROM pause WHERE scope = ?", (_BUS,))
     if found is None:
         return
-    transaction.db.executemany(_HOLD, [(scope, name, found[0], RESTORE_ACTOR) for scope, name in things])
+    transaction.db.executemany(_HOLD, [(scope, name, found, RESTORE_ACTOR) for scope, name in things])
     transaction.db.execute("DELETE FROM pause WHERE scope = ?", (_BUS,))

@@ -134,7 +134,7 @@ class WaitingParents:
 def prune_sent(transaction: Transaction, route: str, before: float, parents: WaitingParents) -> Pruned:
     """Deletes the sent records of a route's deliveries before this time, and bodies that were kept only for them."""
     found = select_rows(transaction.db, "delivery, id, is_bare", _OLD_SENT, (route, before, CHUNK_MESSAGES))
-    transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row[0] for row in found])})
+    transaction.db.execute(f"DELETE FROM sent WHERE delivery IN {_IN_IDS}", {"ids": _ids([row for row, *_ in found])})
     delete_bodies(transaction, [message for _, message, is_bare in found if is_bare], keep_sent=True)
     return Pruned(more=len(found) == CHUNK_MESSAGES)
 

@@ -176,9 +176,9 @@ class SpaceLimit:
         routes = list(run.routes)
         while run.has_time and await self._count_used(run) > run.space:
             oldest = await self._readers.read(retention.find_oldest, share.condition, routes)
-            if oldest is None or oldest[0] > share.cutoff:
+            at, route = oldest or (inf, "")
+            if oldest is None or at > share.cutoff:
                 return True
-            at, route = oldest
             # A whole chunk would take all messages of a quiet route, while busy routes keep older ones.
             for before in (min(at + (run.now - at) / 20, share.cutoff), share.cutoff):
                 chunk: Pruned = await self._write(partial(_prune, share, route, before, self._parents))
@@ -200,4 +200,7 @@ def _measure_page(
     """End, row and summed bytes of the message at which the room or the page ends; None behind the last page."""
     given = {"routes": msgspec.json.encode(routes).decode(), "at": behind[0], "row": behind[1], "room": room}
     found = db.execute(_MEASURE.format(condition), {**given, "limit": PAGE_MESSAGES}).fetchone()
-    return None if found is None else (found[0], found[1], int(found[2]))
+    if found is None:
+        return None
+    at, row, size = found
+    return at, row, int(size)

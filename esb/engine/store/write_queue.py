@@ -12,6 +12,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from esb.engine.store.outbox import lifecycle
 from esb.engine.store.outbox.rows import Draft
 from esb.engine.store.records import Settlement
+from esb.engine.store.sqlite import body_table
 
 T = TypeVar("T")
 
@@ -158,7 +159,7 @@ class WriteQueue:
         while self._drafts and len(drafts) < MAX_BATCH_ITEMS and size < MAX_BATCH_BYTES:
             item = self._drafts.popleft()
             drafts.append(item)
-            size += sum([row[2] for row in item.bodies])
+            size += sum([row[body_table.SIZE] for row in item.bodies])
         if len(drafts) >= LARGE_BATCH_DRAFTS or self._settlements or self._jobs:
             self._end_hold()
         delivered = _take_outcomes(self._delivered) if self._hold is None else []

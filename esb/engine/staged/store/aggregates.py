@@ -14,10 +14,11 @@ from esb.engine.staged.store.continuation import commit_progress, draft_parts
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox import idempotency, ordering
 from esb.engine.store.outbox.engine_queries import read_staged
-from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.rows import part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, OpenMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.stages import is_at_step
 from esb.message.causes import Cause
 
@@ -134,8 +135,8 @@ def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDe
 
 def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list[StoredDelivery]:
     """Inserts a message made of others, with its deliveries and the messages it hands on."""
-    found = transaction.db.execute("SELECT root FROM message WHERE id = ?", (parent,)).fetchone()
-    chunk = draft_parts([new], parent, None if found is None else found[0], transaction.numbers, transaction.now)
+    found = select_value(transaction.db, "SELECT root FROM message WHERE id = ?", (parent,))
+    chunk = draft_parts([new], parent, found, transaction.numbers, transaction.now)
     idempotency.register_handovers(transaction, [chunk])
     ordering.assign_places(transaction.db, [chunk])
     transaction.insert([chunk])
@@ -198,14 +199,18 @@ def read_items(
 ) -> list[GroupItem]:
     """The items of a group, in order; up to a place where one is given."""
     rows = db.execute(_ITEMS, (group.number, group.name.step, until, limit))
-    return [GroupItem(number=row[0], step=row[1], place=row[2], message=row[3], value=row[4]) for row in rows]
+    return [
+        GroupItem(number=number, step=step, place=place, message=message, value=value)
+        for number, step, place, message, value in rows
+    ]
 
 
 def read_last_item(db: sqlite3.Connection, group: AggregationGroup) -> list[GroupItem]:
     """The last item of a group, if it has any."""
     rows = db.execute(f"{_VALUES} ORDER BY place DESC, message DESC LIMIT 1", (group.number, group.name.step))
     return [
-        GroupItem(number=group.number, step=group.name.step, place=row[0], message=row[1], value=row[2]) for row in rows
+        GroupItem(number=group.number, step=group.name.step, place=place, message=message, value=value)
+        for place, message, value in rows
     ]
 
 
@@ -218,7 +223,8 @@ def read_values(
     with closing(db.execute(query, (group.number, group.name.step, *after))) as rows:
         while size > 0 and (row := rows.fetchone()) is not None:
             found.append(row)
-            size -= len(row[2])
+            _, _, value = row
+            size -= len(value)
     return found
 
 
@@ -286,7 +292,7 @@ def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, Cause, lis
     """Why a split message ended early ("" when it did not), and its parts that ended on their way."""
     error, error_cause = db.execute("SELECT reason, cause FROM message WHERE id = ?", (whole,)).fetchone() or ("", "")
     found = [
-        LostPart(part, (unpack_values(trace).get("part") or (None,) * 4)[3], state, why, cause)
+        LostPart(part, part_line(trace), state, why, cause)
         for part, state, why, cause, trace in db.execute(_LOST, (whole, MAX_LOST_PARTS))
     ]
     return error, error_cause, found
@@ -297,6 +303,6 @@ def read_open_groups(db: sqlite3.Connection) -> list[OpenGroups]:
     if db.execute("SELECT 1 FROM pragma_table_info('state') WHERE name = 'held'").fetchone() is None:
         return []
     return [
-        OpenGroups(route=row[0], step=row[1], rounds=row[2], held=row[3], since=row[4], due=row[5])
-        for row in db.execute(_READ_OPEN)
+        OpenGroups(route=route, step=step, rounds=rounds, held=held, since=since, due=due)
+        for route, step, rounds, held, since, due in db.execute(_READ_OPEN)
     ]

@@ -91,7 +91,7 @@ def commit_progress(
     Raises StoreError when a message is at another position, so that no part is made twice.
     """
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
-    parents = {row[0]: Parent(*row[1:]) for row in found}
+    parents = {row: Parent(*cells) for row, *cells in found}
     request_states: dict[int, list[str]] = {}
     remote = [progress.message.row for progress in changes if Stage.parse(progress.message.stage).kind == "remote"]
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():

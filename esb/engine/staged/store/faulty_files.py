@@ -15,9 +15,10 @@ from esb.engine.store.encryption.key_names import scope_forms, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.idempotency import IS_KEY
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import OpenMessage, Progress, SplitFile
+from esb.engine.store.sqlite.selects import select_value
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
@@ -94,7 +95,7 @@ def _letters(text: bytes) -> bytes:
 
 def _returned_text(reason: str, trace: bytes) -> bytes:
     """The line and the reason that stand behind a row when it is returned to its sender."""
-    line = unpack_values(trace)["part"][3] or ""
+    line = part_line(trace) or ""
     return _letters(f"{line}{reason[:100]}".encode("ascii", "replace").partition(b"?")[0])
 
 
@@ -108,7 +109,7 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     db, message = transaction.db, progress.message
     for row in file.replaced:
         change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
-    bad = {row[0]: row[1] for row in db.execute(_BAD, (message.row,))}
+    bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
         earlier = {bad[part]: row for part, row in enumerate(original.bad.values(), 1) if part in bad}
@@ -132,7 +133,8 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier,
         likenesses=file.likenesses, cells=file.cells, is_parked=bool(file.resembles),
     )  # fmt: skip
-    returned = _returned_text(*db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchone()[2:]) if bad else None
+    first_bad = db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchall() if bad else ()
+    returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), None)
     name = stored_name(db, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}"))
     db.execute(_SAVE, (*name, returned, entry, pack(faulty), expires))
 
@@ -153,8 +155,8 @@ def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
 def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
     """The faulty file that has these bad rows."""
     query = "SELECT p.uid FROM message m JOIN message p ON p.id = m.parent WHERE m.id = ?"
-    found = db.execute(query, (rows[0],)).fetchone() if rows else None
-    return None if found is None else read_file(db, found[0])
+    found = select_value(db, query, (rows[0],)) if rows else None
+    return None if found is None else read_file(db, found)
 
 
 def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
@@ -202,10 +204,10 @@ def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, origin: str, 
 
 
 def _read_entry(db: sqlite3.Connection, entry: str) -> FaultyFile | None:
-    found = db.execute(_READ, (entry,)).fetchone()
+    found = select_value(db, _READ, (entry,))
     if found is None:
         return None
-    file = msgspec.msgpack.decode(found[0], type=FaultyFile)
+    file = msgspec.msgpack.decode(found, type=FaultyFile)
     rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
     handled = file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,)))
     is_decided = file.is_decided or db.execute(_HAS_RELEASED, (file.resembled_by,)).fetchone() is not None

@@ -24,6 +24,7 @@ from esb.engine.store.outbox.idempotency import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
+from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.stages import Stage
 from esb.message.causes import Cause
 
@@ -35,7 +36,9 @@ _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made
 _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
 WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
 AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
-_FIND = f"""SELECT l.expires, l.message, l.sha256, m.id, {_IS_UNSENT}, l.state = 'unsent' AND NOT {HAS_RECIPIENTS}
+_HOLDER = Columns(f"""l.expires, l.message, l.sha256, m.id, {_IS_UNSENT} AS is_unsent,
+l.state = 'unsent' AND NOT {HAS_RECIPIENTS} AS is_free""")
+_FIND = f"""SELECT {_HOLDER}
 FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
 
 
@@ -151,10 +154,16 @@ class PartKeys:
         return replace(key, key=key.other_key) if key.is_by_value else key
 
     def _find(self, name: ScopedKey) -> Holder | None:
-        found = self._transaction.db.execute(_FIND, stored_name(self._transaction.db, name)).fetchone()
-        if found is None or self._transaction.is_expired(found[0]):
+        found = _HOLDER.read(self._transaction.db.execute(_FIND, stored_name(self._transaction.db, name)).fetchone())
+        if found is None or self._transaction.is_expired(found.expires):
             return None
-        return Holder(found[1], found[2], found[3], bool(found[4]) or found[1] in self._unsent, bool(found[5]))
+        return Holder(
+            found.message,
+            found.sha256,
+            found.id,
+            bool(found.is_unsent) or found.message in self._unsent,
+            bool(found.is_free),
+        )
 
     def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:
         """An earlier part with this key and these values. Without one, this part is saved as the first."""

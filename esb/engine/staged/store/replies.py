@@ -17,6 +17,7 @@ from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, SUCCESSOR_ORIGINS
+from esb.engine.store.sqlite.selects import select_value
 from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
 
@@ -253,8 +254,8 @@ def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessa
 def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | None:
     """Why the sender of an ended message gets no reply from the messages made of it ("": nothing failed); None while
     one may come."""
-    found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
-    return "" if found is None else _no_reply_reason(db, found[0], spec)
+    found = select_value(db, "SELECT id FROM message WHERE uid = ?", (uid,))
+    return "" if found is None else _no_reply_reason(db, found, spec)
 
 
 def _no_reply_reason(db: sqlite3.Connection, top: int, spec: ReplySpec) -> str | None:

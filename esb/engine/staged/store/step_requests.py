@@ -19,6 +19,7 @@ from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, OpenMessage, Progress, StoredDelivery
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.stages import Stage
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
@@ -155,8 +156,8 @@ def save_sender_answer(transaction: Transaction, message: int, answer: Answer) -
 
 def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
     """The answer that a message's sender has had, or would get."""
-    found = db.execute("SELECT data FROM answer WHERE message = ? AND step = ?", (message, SENDER_STEP)).fetchone()
-    return None if found is None else _answer(found[0])
+    found = select_value(db, "SELECT data FROM answer WHERE message = ? AND step = ?", (message, SENDER_STEP))
+    return None if found is None else _answer(found)
 
 
 def read_recorded_answers(db: sqlite3.Connection, message: int, parts: int) -> dict[bytes, Answer]:

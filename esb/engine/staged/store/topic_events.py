@@ -21,6 +21,7 @@ from esb.engine.store.outbox.rows import unpack_texts, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.sqlite.selects import Columns
 from esb.errors import BodyDamaged
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
@@ -33,8 +34,8 @@ _TOPICS = """WITH RECURSIVE known (name) AS (SELECT min(topic) FROM event UNION 
 SELECT (SELECT min(topic) FROM event WHERE topic > name) FROM known WHERE name IS NOT NULL)
 SELECT name FROM known WHERE name IS NOT NULL"""
 _AFTER = "SELECT seq, message FROM event WHERE topic = ? AND seq > ? ORDER BY seq LIMIT ?"
-_EVENT = f"""SELECT m.uid, m.headers, m.source, m.accepted_at, b.media, b.size, {body_table.content()}, b.sha256
-FROM message m
+_OF_EVENT = Columns(f"m.uid, m.headers, m.source, m.accepted_at, b.media, b.size, {body_table.content()}, b.sha256")
+_EVENT = f"""SELECT {_OF_EVENT} FROM message m
 JOIN body b ON b.id = m.body WHERE m.id = ?"""
 _LAST = "SELECT coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'event'), 0)"
 _BEFORE = f"SELECT coalesce((SELECT min(seq) - 1 FROM event WHERE at >= ?), ({_LAST}))"
@@ -139,7 +140,10 @@ def save_position(transaction: Transaction, state: SubscriptionState, position: 
 def read_subscription(db: sqlite3.Connection, name: str) -> SubscriptionState | None:
     """The state of a subscription; None for one that never existed."""
     row = db.execute("SELECT name, pattern, position, round FROM subscription WHERE name = ?", (name,)).fetchone()
-    return None if row is None else SubscriptionState(name=row[0], pattern=row[1], position=row[2], round=row[3])
+    if row is None:
+        return None
+    name, pattern, position, round_ = row
+    return SubscriptionState(name=name, pattern=pattern, position=position, round=round_)
 
 
 def read_subscriptions(db: sqlite3.Connection) -> list[SubscriptionState]:
@@ -188,10 +192,10 @@ def read_next_events(
     for seq, message, topic in heapq.merge(*pending):
         if len(made) == PAGE_EVENTS or bytes_read >= PAGE_BYTES:
             break
-        row = db.execute(_EVENT, (message,)).fetchone()
+        row = _OF_EVENT.read(db.execute(_EVENT, (message,)).fetchone())
         if row is None:
             continue  # pruned since the first query
-        bytes_read += row[5]
+        bytes_read += row.size
         try:
             made.append(_to_event(seq, topic, row, bodies))
         except BodyDamaged:
@@ -203,19 +207,19 @@ def read_next_events(
 
 def read_event(db: sqlite3.Connection, seq: int, bodies: Callable[[str], BodyFile]) -> Event | None:
     """The event of this number; None when it is no longer kept."""
-    found = db.execute("SELECT topic, message FROM event WHERE seq = ?", (seq,)).fetchone()
-    row = None if found is None else db.execute(_EVENT, (found[1],)).fetchone()
-    return None if row is None else _to_event(seq, found[0], row, bodies)
+    topic, message = db.execute("SELECT topic, message FROM event WHERE seq = ?", (seq,)).fetchone() or ("", None)
+    row = _OF_EVENT.read(db.execute(_EVENT, (message,)).fetchone())
+    return None if row is None else _to_event(seq, topic, row, bodies)
 
 
-def _to_event(seq: int, topic: str, row: Sequence[Any], bodies: Callable[[str], BodyFile]) -> Event:
-    uid, headers, source, at, media, size, data, file, sha256 = row
-    if file is not None:
+def _to_event(seq: int, topic: str, row: Any, bodies: Callable[[str], BodyFile]) -> Event:
+    if row.file is not None:
         with suppress(OSError):  # the reader of the event meets that error too
-            bodies(file).check(sha256)
+            bodies(row.file).check(row.sha256)
     return Event(
-        seq=seq, uid=uid, topic=topic, published=at, body=data if file is None else bodies(file), size=size,
-        media=media, headers=unpack_texts(headers), source=unpack_values(source),
+        seq=seq, uid=row.uid, topic=topic, published=row.accepted_at, size=row.size, media=row.media,
+        body=row.data if row.file is None else bodies(row.file), headers=unpack_texts(row.headers),
+        source=unpack_values(row.source),
     )  # fmt: skip
 
 

@@ -36,8 +36,8 @@ def read_keys(db: sqlite3.Connection) -> StoreKeys:
     """Also for a store of an older version, which has none."""
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'store_key'").fetchone() is None:
         return StoreKeys()
-    rows = db.execute("SELECT id FROM store_key ORDER BY is_current DESC, id").fetchall()
-    return StoreKeys(rows[0][0], tuple(name for (name,) in rows[1:])) if rows else StoreKeys()
+    ids = [name for (name,) in db.execute("SELECT id FROM store_key ORDER BY is_current DESC, id")]
+    return StoreKeys(ids[0], tuple(ids[1:])) if ids else StoreKeys()
 
 
 def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> None:

@@ -75,7 +75,8 @@ class Table:
         """The new value of each sealed column; None for one that stays."""
         new: list[Any] = []
         if self.name in KEY_TABLES:
-            new += key_names.seal_name(cipher, key_names.open_name(cipher, (cells[0], cells[1])))
+            scope, key, *_ = cells
+            new += key_names.seal_name(cipher, key_names.open_name(cipher, (scope, key)))
         for cell, seal in zip(cells[len(new) :], SEALED[self.name].values(), strict=True):
             is_done = not cell or cell.startswith(key_prefix(cipher.key_id, type(cell)))
             new.append(cell if is_done else seal(cipher, open_cell(cipher, cell)))

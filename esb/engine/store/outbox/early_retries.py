@@ -9,6 +9,7 @@ import msgspec
 
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import select_value
 
 CIRCUIT_OPEN: Final = "circuit_open"
 """A flag in the parameters of an attempt: the circuit breaker has put off the next one."""
@@ -27,8 +28,8 @@ _MAKE_DUE = "UPDATE delivery SET due = ? WHERE id = ?"
 
 def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None:
     """The row that the circuit breaker has put off for the longest time."""
-    found = db.execute(_DEFERRED, (target, now, _packed(CIRCUIT_OPEN))).fetchone()
-    return None if found is None else int(found[0])
+    found = select_value(db, _DEFERRED, (target, now, _packed(CIRCUIT_OPEN)))
+    return None if found is None else int(found)
 
 
 def release_probe(transaction: Transaction, target: str) -> None:

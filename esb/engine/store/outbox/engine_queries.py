@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Container, Mapping, Sequence, Sized
 from contextlib import closing
-from typing import Protocol
+from typing import Any, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.rows import (
     HAS_RECIPIENTS,
     Row,
+    part_line,
     unpack_texts,
     unpack_values,
 )
@@ -22,16 +23,17 @@ from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.selects import select_rows
+from esb.engine.store.sqlite.selects import Columns, select_rows, select_value
 from esb.engine.store.stages import StageKind, is_at_step
 from esb.plugin.remote_steps import Answer
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
 AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
 _NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due > ?"
-_PLANNED = f"""SELECT m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
-CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END, {body_table.content()}, b.media, b.size, m.parts,
-p.uid, m.part, m.last, m.trace, b.sha256 FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+_TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
+CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END AS config_hash, {body_table.content()}, b.media, b.size,
+m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256""")
+_PLANNED = f"""SELECT {_TO_PLAN} FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
 LEFT JOIN message p ON p.id = m.parent"""
 _OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key'
 AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""
@@ -128,36 +130,37 @@ def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str],
     return None if found is None else messages_with_answers(db, found, file)[0]
 
 
-def _open_messages(db: sqlite3.Connection, rows: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
-    answers = read_answers(db, [row[0] for row in rows])
-    return [_open_message(row, answers.get(row[0], {}), file) for row in rows]
+def _open_messages(db: sqlite3.Connection, found: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    rows = [_TO_PLAN.read(cells) for cells in found]
+    answers = read_answers(db, [row.id for row in rows])
+    return [_open_message(row, answers.get(row.id, {}), file) for row in rows]
 
 
 def _open_message(
-    row: Row, answers: Mapping[int, Mapping[str, Answer]], file: Callable[[str], BodyFile]
+    row: Any, answers: Mapping[int, Mapping[str, Answer]], file: Callable[[str], BodyFile]
 ) -> OpenMessage:
     return OpenMessage(
-        row=row[0],
-        uid=row[1],
-        made=row[2],
-        route=row[3],
-        caller=row[4],
-        accepted_at=row[5],
-        stage=row[6],
-        headers=unpack_texts(row[7]),
-        source=unpack_values(row[8]),
-        config_hash=row[9],
-        body=row[10],
-        body_file=None if row[11] is None else file(row[11]),
-        media=row[12] or "",
-        size=row[13] or 0,
-        parts_done=row[14],
-        parent=row[15],
-        part=row[16],
-        last=bool(row[17]),
-        trace=row[18] or b"",
+        row=row.id,
+        uid=row.uid,
+        made=row.made,
+        route=row.route,
+        caller=row.caller,
+        accepted_at=row.accepted_at,
+        stage=row.stage,
+        headers=unpack_texts(row.headers),
+        source=unpack_values(row.source),
+        config_hash=row.config_hash,
+        body=row.data,
+        body_file=None if row.file is None else file(row.file),
+        media=row.media or "",
+        size=row.size or 0,
+        parts_done=row.parts,
+        parent=row.parent_uid,
+        part=row.part,
+        last=bool(row.last),
+        trace=row.trace or b"",
         answers=answers,
-        body_sha256=row[19],
+        body_sha256=row.sha256,
     )
 
 
@@ -190,7 +193,7 @@ def rejected_parts(
     """
     rows = db.execute(f"{_REJECTED} LIMIT ?", (uid, MAX_REJECTED_PARTS))
     found = [
-        (_part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)
+        (part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)
         for _, trace, data, file, sha256, reason in rows
     ]
     more = (
@@ -203,17 +206,10 @@ def rejected_parts(
     return found
 
 
-def _part_line(trace: bytes | None) -> int | None:
-    """The line of a part in the whole input, from its decision log."""
-    part = unpack_values(trace).get("part")
-    line: int | None = None if part is None else part[3]
-    return line
-
-
 def body_sha256(db: sqlite3.Connection, file: str) -> bytes | None:
     """The SHA-256 with which the body in this file was accepted. The file has the number of its row."""
-    found = db.execute("SELECT sha256 FROM body WHERE id = ?", (int(file),)).fetchone()
-    return None if found is None else found[0]
+    found: bytes | None = select_value(db, "SELECT sha256 FROM body WHERE id = ?", (int(file),))
+    return found
 
 
 def body_file_names(db: sqlite3.Connection) -> set[str]:
@@ -223,8 +219,8 @@ def body_file_names(db: sqlite3.Connection) -> set[str]:
 
 def definition(db: sqlite3.Connection, name: str) -> bytes | None:
     """A definition by its hash."""
-    found = db.execute("SELECT body FROM definition WHERE hash = ?", (name,)).fetchone()
-    return None if found is None else bytes(found[0])
+    found = select_value(db, "SELECT body FROM definition WHERE hash = ?", (name,))
+    return None if found is None else bytes(found)
 
 
 def waiting_by_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
-from esb.engine.store.outbox.rows import HELD_STATES, Draft, fingerprint
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.same_json import is_same_json, stored_body
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, MessageState, Stored
-from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite import body_table, cursor_table
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
+from esb.engine.store.sqlite.selects import Columns
 from esb.errors import Busy, Conflict
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
@@ -31,8 +32,9 @@ found by `message_row`."""
 DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unmatched"}
 """The state of a duplicate that is kept."""
 
-_FIND = """SELECT l.sha256, l.message, coalesce(m.state, l.state), l.answer_body, l.expires, coalesce(m.id, 0)
-FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
+_ENTRY = Columns("""l.sha256, l.message, coalesce(m.state, l.state) AS state, l.answer_body, l.expires,
+coalesce(m.id, 0) AS row""")
+_FIND = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
 _KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _WRITE = BulkInsert(
     "ledger (scope, key, sha256, message, message_row, expires)",
@@ -44,6 +46,8 @@ _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.st
 _END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
 _REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = (SELECT id FROM message WHERE uid = :key)"""
+_ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.places("id", "uid", "parent", "reason", "body")
+_OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
 
 ScopedKey = tuple[str, str]
 KeyRow = tuple[str, str, bytes, str, int | None, float]
@@ -147,9 +151,9 @@ def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
     """The SHA-256 with which this store, or another node of its group, has a key. None for a new or expired one."""
     for holder in ("ledger", "keyring"):
         query = f"SELECT sha256, expires FROM {holder} WHERE scope = ? AND key = ?"
-        found = transaction.db.execute(query, stored_name(transaction.db, name, holder)).fetchone()
-        if found is not None and not transaction.is_expired(found[1]):
-            return bytes(found[0] or b"")
+        for payload, expires in transaction.db.execute(query, stored_name(transaction.db, name, holder)).fetchall():
+            if not transaction.is_expired(expires):
+                return bytes(payload or b"")
     return None
 
 
@@ -186,18 +190,18 @@ def _find_first(
             return Stored(
                 uid=first.outcome.uid, duplicate=True, state=first.outcome.state, message=first.outcome.message
             )
-        found = transaction.db.execute(_FIND, name).fetchone()
-        if found is None or transaction.is_expired(found[4]):
+        found = _ENTRY.read(transaction.db.execute(_FIND, name).fetchone())
+        if found is None or transaction.is_expired(found.expires):
             continue
-        is_other = name[0] != SOURCE_ID_SCOPE and found[0] != acceptance.payload
+        is_other = name[0] != SOURCE_ID_SCOPE and found.sha256 != acceptance.payload
         if is_other and not is_same_json(
             transaction.db,
-            stored_body(transaction.db, found[1]),
+            stored_body(transaction.db, found.message),
             acceptance.message.body,
             by_value=acceptance.is_by_value,
         ):
             return _conflict(transaction, name)
-        return Stored(uid=found[1], duplicate=True, state=found[2], answer=found[3], message=found[5])
+        return Stored(uid=found.message, duplicate=True, state=found.state, answer=found.answer_body, message=found.row)
     return None
 
 
@@ -210,12 +214,12 @@ def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], inside:
 
 def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, acceptance: Acceptance) -> Stored:
     """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
-    row, uid = item.messages[0][:2]
-    _change_uid(item, derived_uid(uid, "repeat", transaction.node, str(row)))
+    own = MESSAGE_CELLS.read(item.messages[0])
+    _change_uid(item, derived_uid(own.uid, "repeat", transaction.node, str(own.id)))
     reason = f"duplicate of message {first.uid}"
     _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], reason, "duplicate")
-    _, uid, *rest = item.messages[0]
-    return Stored(uid=uid, duplicate=True, is_own_message=True, state=rest[10], message=row)
+    own = MESSAGE_CELLS.read(item.messages[0])
+    return Stored(uid=own.uid, duplicate=True, is_own_message=True, state=own.state, message=own.id)
 
 
 def _conflict(transaction: Transaction, name: ScopedKey) -> Conflict:
@@ -248,10 +252,11 @@ def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
     if found is None:
         return False
     if acceptance.key is None:
-        item.outcome = Stored(uid=uid, duplicate=True, state=found[1], message=found[0])
+        number, state = found
+        item.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
         return True
-    known = transaction.db.execute(_FIND, stored_name(transaction.db, keys_of(acceptance)[-1])).fetchone()
-    if known is None or transaction.is_expired(known[4]):
+    known = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, keys_of(acceptance)[-1])).fetchone())
+    if known is None or transaction.is_expired(known.expires):
         _change_uid(item, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
     return False
 
@@ -266,27 +271,27 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
     notes: dict[int, str] = {}
     for item in drafts:
         for once in item.handover_keys or ():
-            place = next((index for index, row in enumerate(item.messages) if row[1] == once.uid), None)
+            place = next((index for index, row in enumerate(item.messages) if row[_UID] == once.uid), None)
             if place is None:
                 continue  # it was removed with the message that would have handed it on
             name = (key_scope(once.route, once.caller), once.key)
             if once.former_key is not None and stored_payload(transaction, (name[0], once.former_key)) is not None:
                 name = (name[0], once.former_key)
-            found = transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone()
-            known = found is not None and not transaction.is_expired(found[4])
+            found = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
+            known = found is not None and not transaction.is_expired(found.expires)
             uid = once.uid
-            if known and found[0] == once.payload and once.duplicate == "answer":
+            if known and found.sha256 == once.payload and once.duplicate == "answer":
                 reason = f"duplicate: route {once.route} has the key {once.key!r:.80} already"
                 _remove_message(transaction, item, place, reason, notes)
                 continue
             if known or transaction.db.execute("SELECT 1 FROM message WHERE uid = ?", (uid,)).fetchone() is not None:
-                uid = derived_uid(uid, "again", transaction.node, str(item.messages[place][0]))
+                uid = derived_uid(uid, "again", transaction.node, str(item.messages[place][_ID]))
                 _set_uid(item, place, uid)
             if known:
-                same = found[0] == once.payload
+                same = found.sha256 == once.payload
                 state = DUPLICATE_STATES[once.duplicate] if same else "quarantined"
                 kind = "duplicate" if same else "conflict with another body"
-                reason = f"{kind}: message {found[1]} had the key {once.key!r:.80} first"
+                reason = f"{kind}: message {found.message} had the key {once.key!r:.80} first"
                 _end_message(transaction, item, place, state, reason, "duplicate" if same else "")
                 continue
             save_key(transaction, name, once.payload, uid, once.lifetime_s)
@@ -295,47 +300,42 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
 
 def _end_message(transaction: Transaction, item: Draft, place: int, state: str, reason: str, cause: Cause) -> None:
     """Ends a message of the draft in this state, with its body and without its deliveries and hand-overs."""
-    row = item.messages[place][0]
-    while (child := next((at for at, made in enumerate(item.messages) if made[3] == row), None)) is not None:
+    row = item.messages[place][_ID]
+    while (child := next((at for at, made in enumerate(item.messages) if made[_PARENT] == row), None)) is not None:
         _remove_message(transaction, item, child, "", {})
-    cells = list(item.messages[place])
-    cells[11:16] = ["", state, reason, 0, 0]
-    cells[22:25] = [fingerprint(reason) if state in HELD_STATES else None, transaction.now, cause]
-    item.messages[place] = tuple(cells)
+    item.messages[place] = cells = MESSAGE_CELLS.replace(
+        item.messages[place], stage="", state=state, reason=reason, open=0, worst=0, cause=cause,
+        fingerprint=fingerprint(reason) if state in HELD_STATES else None, closed_at=transaction.now,
+    )  # fmt: skip
     notices = [(at, None if at == row else answer, target) for at, answer, target in item.reply_notices or ()]
     item.reply_notices = notices or None
-    bodies = {delivery[9] for delivery in item.deliveries if delivery[1] == row}
-    _remove_deliveries(transaction, item, row, bodies - {cells[16]})
+    bodies = {delivery[_DELIVERY_BODY] for delivery in item.deliveries if delivery[_OF_MESSAGE] == row}
+    _remove_deliveries(transaction, item, row, bodies - {cells[_BODY]})
 
 
 def _remove_deliveries(transaction: Transaction, item: Draft, message: int, bodies: set[int]) -> None:
     """Removes a message's deliveries, and these bodies, from the draft."""
-    files = {row[5] for row in item.bodies if row[0] in bodies and row[5] is not None}
+    files = {row[body_table.FILE] for row in item.bodies if row[body_table.ID] in bodies} - {None}
     transaction.removed_files += files
     item.body_files = None if item.body_files is None else [name for name in item.body_files if name not in files]
-    item.bodies = [row for row in item.bodies if row[0] not in bodies]
-    item.deliveries = [row for row in item.deliveries if row[1] != message]
+    item.bodies = [row for row in item.bodies if row[body_table.ID] not in bodies]
+    item.deliveries = [row for row in item.deliveries if row[_OF_MESSAGE] != message]
     item.rows[:] = [row for row in item.rows if row.message != message]
 
 
 def _remove_message(transaction: Transaction, item: Draft, place: int, reason: str, notes: dict[int, str]) -> None:
-    """Removes the rows of a message, and of the messages that it hands on, from the draft. The row is as
-    `rows.add_message` built it."""
-    removed = item.messages.pop(place)
-    _remove_deliveries(
-        transaction, item, removed[0], {removed[16], *(row[9] for row in item.deliveries if row[1] == removed[0])}
-    )
-    item.business_keys = (
-        None if item.business_keys is None else [row for row in item.business_keys if row[2] != removed[0]]
-    )
-    maker = next((index for index, row in enumerate(item.messages) if row[0] == removed[3]), None)
+    """Removes the rows of a message, and of the messages that it hands on, from the draft."""
+    removed = MESSAGE_CELLS.read(item.messages.pop(place))
+    bodies = {row[_DELIVERY_BODY] for row in item.deliveries if row[_OF_MESSAGE] == removed.id}
+    _remove_deliveries(transaction, item, removed.id, {removed.body, *bodies})
+    if item.business_keys is not None:
+        item.business_keys = [(value, name, row) for value, name, row in item.business_keys if row != removed.id]
+    maker = next((index for index, row in enumerate(item.messages) if row[_ID] == removed.parent), None)
     if maker is None:
-        notes[removed[3]] = reason
-    else:
-        cells = list(item.messages[maker])
-        cells[13] = cells[13] or reason
-        item.messages[maker] = tuple(cells)
-    while (child := next((at for at, row in enumerate(item.messages) if row[3] == removed[0]), None)) is not None:
+        notes[removed.parent] = reason
+    elif not item.messages[maker][_REASON]:
+        item.messages[maker] = MESSAGE_CELLS.replace(item.messages[maker], reason=reason)
+    while (child := next((at for at, row in enumerate(item.messages) if row[_PARENT] == removed.id), None)) is not None:
         _remove_message(transaction, item, child, reason, notes)
 
 
@@ -348,10 +348,9 @@ def _change_uid(item: Draft, uid: str) -> None:
 
 
 def _set_uid(item: Draft, place: int, uid: str) -> None:
-    row, _, *rest = item.messages[place]
-    item.messages[place] = (row, uid, *rest)
+    item.messages[place] = row = MESSAGE_CELLS.replace(item.messages[place], uid=uid)
     for delivery in item.rows:
-        if delivery.message == row:
+        if delivery.message == row[_ID]:
             delivery.uid = uid
 
 

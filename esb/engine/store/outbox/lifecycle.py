@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
@@ -16,7 +17,6 @@ from esb.engine.store.outbox.rows import (
     ENDED_IN_PLANNING,
     STATE_BY_SEVERITY,
     Draft,
-    Row,
     fingerprint,
     pack,
 )
@@ -29,6 +29,7 @@ from esb.engine.store.records import (
     StoredDelivery,
     is_slip,
 )
+from esb.engine.store.sqlite.selects import Columns
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.remote_steps import Answer
 
@@ -51,8 +52,9 @@ closed_at = CASE WHEN open = :n THEN :now END, state = CASE WHEN open > :n THEN 
 WHEN worst <= 3 THEN 'done' WHEN worst = 4 THEN 'expired' ELSE 'dead' END
 WHERE id IN (SELECT value FROM json_each(:ids)) AND open >= :n AND state = 'open' AND stage = ''"""
 _NOT_DONE = "SELECT id, state FROM message WHERE id IN (SELECT value FROM json_each(?)) AND state <> 'done'"
-_FOUND = """SELECT d.state, d.attempts, d.line, d.order_key, d.size, m.accepted_at, m.open, m.worst, m.state, m.stage,
-m.route, d.target FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_BEFORE = Columns("""d.state, d.attempts, d.line, d.order_key, d.size, m.accepted_at, m.open, m.worst,
+m.state AS message_state, m.stage, m.route, d.target""")
+_FOUND = f"""SELECT {_BEFORE} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _SETTLE = """UPDATE delivery SET state = ?, due = ?, attempts = attempts + ?, crashes = 0,
 maybe_sent = max(maybe_sent, ?), error = ?, cause = ?, note = ?, fingerprint = ?, ended_at = ?,
 batch = CASE WHEN ? THEN '' ELSE batch END WHERE id = ?"""
@@ -174,12 +176,12 @@ def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSe
     """Settles one outcome with everything that follows: attempt, message, order key, reply. Settling twice changes
     nothing."""
     row = item.delivery
-    found = transaction.db.execute(_FOUND, (row.row,)).fetchone()
+    found = _BEFORE.read(transaction.db.execute(_FOUND, (row.row,)).fetchone())
     if found is None:
         return SettlementResult(state="done")
-    state, attempts, line, key, size, accepted_at = found[:6]
-    if state not in WAITING_STATES or (item.counts and attempts > row.attempts) or found[11] != row.target:
-        return SettlementResult(state=found[8], is_outdated=state == "due")
+    state, line, key = found.state, found.line, found.order_key
+    if state not in WAITING_STATES or (item.counts and found.attempts > row.attempts) or found.target != row.target:
+        return SettlementResult(state=found.message_state, is_outdated=state == "due")
     after = state if item.state == "due" and state == "parked" else item.state
     ended = transaction.now if after in END_SEVERITY else None
     mark = _fingerprint(item) if after in ("dead", "parked") else None
@@ -196,9 +198,9 @@ def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSe
     sent_records.save_records(transaction, (item,))
     if item.attempt is not None:
         record_attempt(transaction, row.row, item.attempt)
-    transaction.entries.change_state(row.target, accepted_at, size, state, after)
+    transaction.entries.change_state(row.target, found.accepted_at, found.size, state, after)
     promoted = _update_line(transaction, item, after, key) if line is not None else []
-    fate = found[8] if ended is None else _close_delivery(transaction, row, after, found)
+    fate = found.message_state if ended is None else _close_delivery(transaction, row, after, found)
     if item.shadow_answer is not None and ended is not None:
         for save in on_settled:
             save(transaction, item)
@@ -235,17 +237,17 @@ def _update_line(transaction: Transaction, item: Settlement, after: str, key: st
     return ordering.leave_line(transaction, row.row, row.target, key)
 
 
-def _close_delivery(transaction: Transaction, row: StoredDelivery, after: str, found: Row) -> str:
+def _close_delivery(transaction: Transaction, row: StoredDelivery, after: str, found: Any) -> str:
     """Closes one delivery of a message; when it was the last one, the message too."""
-    accepted_at, left, worst, state, stage, route = found[5:11]
-    left, worst = left - 1, max(worst, END_SEVERITY[after])
+    state, stage = found.message_state, found.stage
+    left, worst = found.open - 1, max(found.worst, END_SEVERITY[after])
     if left or stage or state != "open":
         # A message that ended before its deliveries is kept for its full time after the last of them.
         later = transaction.now if not left and not stage else None
         transaction.db.execute(_OPEN, (left, worst, later, row.message))
         return str(state)
     transaction.db.execute(_MESSAGE, (0, worst, STATE_BY_SEVERITY[worst], transaction.now, row.message))
-    transaction.entries.add_message(route, accepted_at, STATE_BY_SEVERITY[worst])
+    transaction.entries.add_message(found.route, found.accepted_at, STATE_BY_SEVERITY[worst])
     return STATE_BY_SEVERITY[worst]
 
 

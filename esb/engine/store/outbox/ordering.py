@@ -9,8 +9,10 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox.rows import Draft, Row, fingerprint
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, Draft, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SLIP_PREFIX, Stored, StoredDelivery, is_slip
 
@@ -38,8 +40,16 @@ _UNPLANNED_PART = f"""WITH RECURSIVE up (id) AS (SELECT parent {_STAGED} AND id 
 UNION SELECT m.parent FROM message m JOIN up ON m.id = up.id) SELECT 1 FROM up WHERE id <= :last LIMIT 1"""
 STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
 
-# Places in a delivery's row as `rows.add_deliveries` builds it.
-_ID, _TARGET, _STATE, _DUE, _KEY, _SEQ, _LINE, _ERROR, _PRINT = 0, 2, 4, 5, 6, 7, 8, 13, 14
+_ID, _TARGET, _STATE, _DUE, _KEY = DELIVERY_CELLS.places("id", "target", "state", "due", "order_key")
+_SEQ, _LINE, _ERROR, _PRINT = DELIVERY_CELLS.places("seq", "line", "error", "fingerprint")
+
+
+class Head(Struct, frozen=True):
+    """The first delivery of a line."""
+
+    row: int
+    state: str
+    due: float | None
 
 
 def _uid(key: str) -> str:
@@ -47,12 +57,11 @@ def _uid(key: str) -> str:
     return key.removeprefix(SLIP_PREFIX).rpartition(":")[0]
 
 
-def read_head(db: sqlite3.Connection, target: str, key: str) -> Row | None:
-    """The first row of a line: its number, its state and its due time. The stops of a slip are one line, whatever their
-    targets."""
+def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
+    """The first row of a line. The stops of a slip are one line, whatever their targets."""
     query = (_NEXT_ON_SLIP, (_uid(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
-    found: Row | None = db.execute(*query).fetchone()
-    return found
+    found = db.execute(*query).fetchone()
+    return None if found is None else Head(*found)
 
 
 def last_row(db: sqlite3.Connection) -> int:
@@ -93,16 +102,14 @@ def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
                 continue
             former = former_keys.get(row[_ID])
             if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
-                row = (*row[:_KEY], former, *row[_KEY + 1 :])  # a line of format 1 goes on until it is empty
+                row = DELIVERY_CELLS.replace(row, order_key=former)  # a line of format 1 goes on until it is empty
             line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
-            before = lines.get(line)
-            if before is None:
-                before = _line_end(db, *line)
+            state, last = lines.get(line) or _line_end(db, *line)
             # Row numbers are given out before the transaction: one that commits late must not get an earlier place.
-            seq = max(row[_ID], before[1] + 1)
-            lines[line] = (max(before[0], IN_LINE), seq)
-            item.deliveries[place] = _placed(row, before[0], seq)
-            if before[0]:
+            seq = max(row[_ID], last + 1)
+            lines[line] = (max(state, IN_LINE), seq)
+            item.deliveries[place] = _placed(row, state, seq)
+            if state:
                 waits.add(row[_ID])
         if waits:
             _remove_waiting(item, waits)
@@ -136,10 +143,10 @@ def leave_line(transaction: Transaction, row: int, target: str, key: str) -> lis
 def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDelivery]:
     """Makes the first row of the line due when it only waited for its turn, and returns it."""
     first = read_head(transaction.db, target, key)
-    if first is None or first[1] != "due" or first[2] is not None:
+    if first is None or first.state != "due" or first.due is not None:
         return []
-    transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, first[0]))
-    return transaction.read_deliveries((first[0],))
+    transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, first.row))
+    return transaction.read_deliveries((first.row,))
 
 
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
@@ -169,4 +176,4 @@ def next_place(transaction: Transaction, target: str, key: str | None) -> int:
 def is_head(db: sqlite3.Connection, row: int, target: str, key: str) -> bool:
     """Whether no row is before this one in its line."""
     first = read_head(db, target, key)
-    return first is None or first[0] == row
+    return first is None or first.row == row

@@ -24,6 +24,7 @@ from esb.engine.store.records import (
     StoredDelivery,
     is_slip,
 )
+from esb.engine.store.sqlite.selects import Columns
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 
 Row = tuple[Any, ...]
@@ -33,6 +34,13 @@ pack = msgspec.msgpack.Encoder(enc_hook=str).encode
 _unpack = msgspec.msgpack.Decoder(dict[str, Any]).decode
 _texts = msgspec.msgpack.Decoder(dict[str, str]).decode
 _keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
+
+MESSAGE_CELLS = Columns("""id, uid, made, parent, part, last, root, caller, route, table_hash, accepted_at, stage,
+state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause""")
+DELIVERY_CELLS = Columns("""id, message, target, nr, state, due, order_key, seq, line, body, size, params, expires,
+error, fingerprint, ended_at, since, maybe_sent""")
+"""The rows of a draft, as `add_messages` and `add_deliveries` build them."""
+_ID, _UID, _STATE = MESSAGE_CELLS.places("id", "uid", "state")
 
 END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
@@ -112,7 +120,7 @@ def draft_acceptance(acceptance: Acceptance, numbers: RowNumbers, now: float, fu
     draft = Draft(acceptance, future)
     add_messages(draft, (acceptance.message,), numbers, now, acceptance.payload)
     own = draft.messages[0]
-    draft.outcome = Stored(uid=own[1], state=own[12], message=own[0], deliveries=draft.rows)
+    draft.outcome = Stored(uid=own[_UID], state=own[_STATE], message=own[_ID], deliveries=draft.rows)
     return draft
 
 
@@ -290,6 +298,12 @@ def keyed_rows(keys: BusinessKeys, message: int) -> list[tuple[str, str, int]]:
 def unpack_values(packed: bytes | None) -> dict[str, Any]:
     """Decodes the source fields of a message, or the parameters of an attempt."""
     return {} if packed is None else _unpack(packed)
+
+
+def part_line(trace: bytes | None) -> int | None:
+    """The line of a part in the whole input, from its decision log."""
+    _, _, _, line = unpack_values(trace).get("part") or (None,) * 4
+    return None if line is None else int(line)
 
 
 _RULE = re.compile(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)

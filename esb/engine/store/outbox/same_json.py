@@ -22,8 +22,8 @@ _BODY: Final = f"SELECT {body_table.content()}, b.size FROM message m JOIN body 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
     """The body with which a message was accepted; None when it is no longer stored."""
-    found = db.execute(_BODY, (uid,)).fetchone()
-    return None if found is None else NewBody(data=found[0], file=found[1], size=found[2])
+    found = db.execute(_BODY, (uid,)).fetchall()
+    return next((NewBody(data=data, file=file, size=size) for data, file, size in found), None)
 
 
 def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody, *, by_value: bool = False) -> bool:
@@ -41,8 +41,8 @@ def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody,
 def _read(db: sqlite3.Connection, body: NewBody) -> bytes:
     if body.file is None:
         return body.data or b""
-    database = Path(db.execute("PRAGMA database_list").fetchone()[2])
-    return body_file_of(database.parent, body.file).read()
+    _, _, database = db.execute("PRAGMA database_list").fetchone()
+    return body_file_of(Path(database).parent, body.file).read()
 
 
 def _keys(body: bytes) -> Any:

@@ -15,7 +15,9 @@ from esb.engine.store.encryption.sealing import key_forms
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.engine.store.outbox.rows import (
+    DELIVERY_CELLS,
     MAYBE_SENT_NOTE,
+    MESSAGE_CELLS,
     RELEASED_NOTE,
     Draft,
     ReplyNotice,
@@ -27,19 +29,23 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.records import StoredDelivery, is_slip
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
+from esb.engine.store.sqlite.selects import Columns
 from esb.message.topic_names import TOPIC_PREFIX
 
-_MESSAGE = BulkInsert("""message (id, uid, made, parent, part, last, root, caller, route, table_hash,
-accepted_at, stage, state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at,
-cause)""")
-_DELIVERY = BulkInsert("""delivery (id, message, target, nr, state, due, order_key, seq, line, body, size,
-params, expires, error, fingerprint, ended_at, since, maybe_sent)""")
+_MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")
+_DELIVERY = BulkInsert(f"delivery ({DELIVERY_CELLS})")
+_ID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.places("id", "made", "route", "state")
+_ACCEPTED_AT, _TRACE = MESSAGE_CELLS.places("accepted_at", "trace")
+_DELIVERY_ID, _OF_MESSAGE, _TARGET = DELIVERY_CELLS.places("id", "message", "target")
+_DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.places("state", "size", "since")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
-_READ = f"""SELECT d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due, d.order_key,
-d.attempts, d.crashes, d.maybe_sent, d.expires, m.headers, d.params, coalesce(d.edited, d.body), b.media, d.size,
-{body_table.content()}, m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL, d.since, d.batch, d.note
+_STORED = Columns(f"""d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due,
+d.order_key, d.attempts, d.crashes, d.maybe_sent, d.expires, m.headers, d.params,
+coalesce(d.edited, d.body) AS body_id, b.media, d.size, {body_table.content()},
+m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL AS is_only, d.since, d.batch, d.note""")
+_READ = f"""SELECT {_STORED}
 FROM json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value CROSS JOIN message m ON m.id = d.message
 LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""
 """CROSS JOIN keeps the order of the wanted rows."""
@@ -134,26 +140,26 @@ class Transaction:
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
         """Adds messages to the accounting, and their hours to `hours`."""
-        hours.update({row[0]: hour_of(row[10]) for row in messages})
-        kinds = Counter([(row[2], row[8], hours[row[0]], row[12]) for row in messages])
+        hours.update({row[_ID]: hour_of(row[_ACCEPTED_AT]) for row in messages})
+        kinds = Counter([(row[_MADE], row[_ROUTE], hours[row[_ID]], row[_STATE]) for row in messages])
         for (made, route, hour, state), count in kinds.items():
             self.entries.add_message(route, hour * HOUR_S, ORIGIN_ENTRIES[made], count)
             if state != "open":
                 self.entries.add_message(route, hour * HOUR_S, state, count)
         for row in messages:
-            if row[2] == "event":
-                self._publish(row[0], row[8])
-        if repairs.has_repairs(map(itemgetter(20), messages)):
+            if row[_MADE] == "event":
+                self._publish(row[_ID], row[_ROUTE])
+        if repairs.has_repairs(map(itemgetter(_TRACE), messages)):
             for row in messages:
-                repairs.count_repairs(self.entries, row[8], row[10], row[20])
+                repairs.count_repairs(self.entries, row[_ROUTE], row[_ACCEPTED_AT], row[_TRACE])
 
     def _count_deliveries(self, deliveries: Sequence[Row], hours: Mapping[int, int]) -> None:
         """Adds deliveries to the accounting and the backlog. `hours` are the hours of their messages."""
         sizes: defaultdict[tuple[str, str, int], list[int]] = defaultdict(list)
         for row in deliveries:
-            sizes[row[2], row[4], hours[row[1]]].append(row[10])
-            if row[16] is not None and row[4] in WAITING_STATES:
-                self.delayed_targets.add(row[2])
+            sizes[row[_TARGET], row[_DELIVERY_STATE], hours[row[_OF_MESSAGE]]].append(row[_SIZE])
+            if row[_SINCE] is not None and row[_DELIVERY_STATE] in WAITING_STATES:
+                self.delayed_targets.add(row[_TARGET])
         for (target, state, hour), alike in sizes.items():
             self.entries.add_delivery(target, hour * HOUR_S, "planned", len(alike))
             if state in WAITING_STATES:
@@ -171,10 +177,10 @@ class Transaction:
         message, delivery = self.last_rows
         if messages:
             _MESSAGE.insert(self.db, messages)
-            message = max(message, messages[-1][0])
+            message = max(message, messages[-1][_ID])
         if deliveries:
             _DELIVERY.insert(self.db, deliveries)
-            delivery = max(delivery, deliveries[-1][0])
+            delivery = max(delivery, deliveries[-1][_DELIVERY_ID])
         self.last_rows = (message, delivery)
 
     def read_deliveries(self, numbers: Iterable[int]) -> list[StoredDelivery]:
@@ -203,36 +209,37 @@ def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator
         yield from map(_delivery, cursor)
 
 
-def _delivery(row: Row) -> StoredDelivery:
-    own = read_params(row[16])
+def _delivery(cells: Row) -> StoredDelivery:
+    row = _STORED.read(cells)
+    own = read_params(row.params)
     return StoredDelivery(
-        row=row[0],
-        message=row[1],
-        uid=row[2],
-        route=row[3],
-        target=row[4],
-        nr=row[5],
-        round=row[6],
-        made=row[7],
-        accepted_at=row[8],
-        due=row[9] or 0.0,
-        order_key=None if is_slip(row[10]) else row[10],
-        is_slip_stop=is_slip(row[10]),
-        attempts=row[11],
-        crashes=row[12],
-        maybe_sent=bool(row[13]),
-        expires=row[14],
-        headers=unpack_texts(row[15]) if own.headers is None else own.headers,
+        row=row.id,
+        message=row.message,
+        uid=row.uid,
+        route=row.route,
+        target=row.target,
+        nr=row.nr,
+        round=row.round,
+        made=row.made,
+        accepted_at=row.accepted_at,
+        due=row.due or 0.0,
+        order_key=None if is_slip(row.order_key) else row.order_key,
+        is_slip_stop=is_slip(row.order_key),
+        attempts=row.attempts,
+        crashes=row.crashes,
+        maybe_sent=bool(row.maybe_sent),
+        expires=row.expires,
+        headers=unpack_texts(row.headers) if own.headers is None else own.headers,
         values=own.values,
-        media=own.media or row[18] or "",
-        size=row[19],
+        media=own.media or row.media or "",
+        size=row.size,
         head=own.head,
-        content=row[20],
-        body_id=row[17] or 0,
-        body_file=row[21],
-        is_only=bool(row[22]),
-        since=row[23] or 0.0,
-        batch=row[24],
-        is_released=row[25] == RELEASED_NOTE,
-        maybe_received=row[25] == MAYBE_SENT_NOTE,
+        content=row.data,
+        body_id=row.body_id or 0,
+        body_file=row.file,
+        is_only=bool(row.is_only),
+        since=row.since or 0.0,
+        batch=row.batch,
+        is_released=row.note == RELEASED_NOTE,
+        maybe_received=row.note == MAYBE_SENT_NOTE,
     )

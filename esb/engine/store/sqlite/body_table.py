@@ -7,8 +7,11 @@ import sqlite3
 from typing import Final
 
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
+from esb.engine.store.sqlite.selects import Columns
 
-insert: Final = BulkInsert("body (id, sha256, size, media, data, file)").insert
+CELLS: Final = Columns("id, sha256, size, media, data, file")
+ID, SIZE, FILE = CELLS.places("id", "size", "file")
+insert: Final = BulkInsert(f"body ({CELLS})").insert
 
 
 def content(alias: str = "b") -> str:

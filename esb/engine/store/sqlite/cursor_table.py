@@ -10,6 +10,7 @@ import sqlite3
 
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import any_form, opened
+from esb.engine.store.sqlite.selects import select_value
 
 _OF_PREFIX = f"""SELECT source, value FROM cursor WHERE source >= :prefix AND source < :prefix || char(0x10ffff)
 AND name = '' AND (:part IS NULL OR instr({opened("value")}, :part))"""
@@ -18,8 +19,8 @@ _READ = f"SELECT value FROM cursor WHERE source = ? AND name IN {any_form('?')}"
 
 def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
     """One value; None when there is none."""
-    found = db.execute(_READ, (owner, name)).fetchone()
-    return None if found is None else found[0]
+    found: bytes | None = select_value(db, _READ, (owner, name))
+    return found
 
 
 def read_all(db: sqlite3.Connection, owner: str) -> dict[str, bytes]:

@@ -177,20 +177,20 @@ def configure(db: sqlite3.Connection, *, durable: bool) -> None:
     db.execute("PRAGMA secure_delete = FAST")
     db.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
     db.execute(f"PRAGMA journal_size_limit = {4 * WAL_PAGES * PAGE_BYTES}")
-    found = tuple(db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("auto_vacuum", "journal_mode"))
-    if found != (2, "wal"):
-        raise StoreError(f"the store's file has auto_vacuum {found[0]} and journal_mode {found[1]}: not made by esb")
+    vacuum, mode = (db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("auto_vacuum", "journal_mode"))
+    if (vacuum, mode) != (2, "wal"):
+        raise StoreError(f"the store's file has auto_vacuum {vacuum} and journal_mode {mode}: not made by esb")
 
 
 def check_integrity(db: sqlite3.Connection) -> str:
     """The first fault that `quick_check` finds; "" for a sound file."""
     try:
-        found = db.execute("PRAGMA quick_check(1)").fetchone()
+        (found,) = db.execute("PRAGMA quick_check(1)").fetchone()
     except sqlite3.DatabaseError as error:
         if primary_code(error) in (sqlite3.SQLITE_INTERRUPT, sqlite3.SQLITE_BUSY):
             raise
         return str(error)
-    return "" if found[0] == "ok" else str(found[0])
+    return "" if found == "ok" else str(found)
 
 
 def find_lost_rows(db: sqlite3.Connection, committed: tuple[int, int]) -> str:

@@ -1,11 +1,8 @@
-"""Reads many rows in one step.
-
-Each row of a cursor releases the interpreter lock and has to win it back from a busy event loop, which is interrupted
-for it. Rows that SQLite packs into one JSON text cost that once.
-"""
+"""Reads rows: their cells by name, a single value, and many rows in one step."""
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -18,11 +15,49 @@ from esb.message.cipher import TEXT_MARK
 _SEALED_TEXT = msgspec.json.encode(TEXT_MARK).decode().strip('"')
 
 
+class Columns:
+    """The columns of a statement, such as `d.id, max(n) AS last`. The last word of each is the name of its cell."""
+
+    def __init__(self, sql: str) -> None:
+        self._sql = sql
+        while (outer := re.sub(r"\([^()]*\)", "", sql)) != sql:
+            sql = outer
+        self._names = re.findall(r"(\w+)\s*(?:,|$)", sql)
+        if len(set(self._names)) != sql.count(",") + 1:
+            raise ValueError(f"each column needs a name of its own: {self._sql}")
+        self._row_type = msgspec.defstruct("NamedRow", self._names, gc=False)
+
+    def __str__(self) -> str:
+        return self._sql
+
+    def read(self, cells: Sequence[Any] | None) -> Any:
+        """A row with an attribute for each column; None for no row."""
+        return None if cells is None else self._row_type(*cells)
+
+    def replace(self, cells: Sequence[Any], **changes: object) -> tuple[Any, ...]:
+        """The cells with some of them changed."""
+        return msgspec.structs.astuple(msgspec.structs.replace(self._row_type(*cells), **changes))
+
+    def places(self, *names: str) -> list[int]:
+        """The indexes of these columns, for code that runs for each message: a plain tuple costs less than `read`."""
+        return [self._names.index(name) for name in names]
+
+
+def select_value(db: sqlite3.Connection, query: str, parameters: Sequence[Any] | Mapping[str, Any] = ()) -> Any:
+    """The only cell of the first row; None without a row."""
+    (value,) = db.execute(query, parameters).fetchone() or (None,)
+    return value
+
+
 def select_rows(
     db: sqlite3.Connection, columns: str, query: str, parameters: Sequence[Any] | Mapping[str, Any] = ()
 ) -> list[Any]:
     """The named columns of each row of a query, in no certain order. They must be texts, whole numbers or NULL: SQLite
-    rounds fractions in JSON."""
+    rounds fractions in JSON.
+
+    Each row of a cursor releases the interpreter lock and has to win it back from a busy event loop, which is
+    interrupted for it. Rows that SQLite packs into one JSON text cost that once.
+    """
     (text,) = db.execute(f"SELECT json_group_array(json_array({columns})) FROM ({query})", parameters).fetchone()
     rows: list[Any] = msgspec.json.decode(text)
     if isinstance(db, SealingConnection) and _SEALED_TEXT in text:
