@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -79,17 +80,28 @@ ChangeMark = tuple[float, str, str]
 """When a change was made, its kind, and its plan."""
 
 
+class PlanAction(NamedTuple):
+    """A record of the journal that names a plan."""
+
+    at: float
+    actor: str
+    what: str
+    object: str
+    why: str
+    plan: str
+
+
 class ChangeRecords(Struct, frozen=True):
     """Changes of one store, to be copied into another: the oldest first, with the plans and configurations that they
     name."""
 
-    actions: Sequence[tuple[float, str, str, str, str, str]] = ()
+    actions: Sequence[PlanAction] = ()
     definitions: Sequence[tuple[str, str, bytes, float]] = ()
 
     @property
     def newest(self) -> float:
         """The time of the last one."""
-        return self.actions[-1][0] if self.actions else 0.0
+        return self.actions[-1].at if self.actions else 0.0
 
 
 def read_last_change(db: sqlite3.Connection) -> ChangeMark:
@@ -100,8 +112,9 @@ def read_last_change(db: sqlite3.Connection) -> ChangeMark:
 def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecords:
     """The changes after one that another store has. Each worker records a change at its own moment, so the same change
     is not a later one."""
-    actions = db.execute(_CHANGES_SINCE, known[:1]).fetchall()
-    while actions and (actions[0][2], actions[0][3]) == known[1:]:
+    at, what, object = known
+    actions = [PlanAction(*row) for row in db.execute(_CHANGES_SINCE, (at,))]
+    while actions and (actions[0].what, actions[0].object) == (what, object):
         del actions[0]
     plans = [item.plan for item in read_history(db, len(actions))] if actions else []
     names = {name for plan in plans for name in (plan.hash, plan.before, plan.after)}
@@ -111,8 +124,12 @@ def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecor
 
 def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
     """The signatures of the plans that begin with this configuration."""
-    rows = [row for row in db.execute(_SIGNATURES) if msgspec.msgpack.decode(row[8], type=Plan).before == before]
-    return ChangeRecords([row[:6] for row in rows], [row[6:] for row in rows])
+    actions, definitions = [], []
+    for *action, name, kind, body, at in db.execute(_SIGNATURES):
+        if msgspec.msgpack.decode(body, type=Plan).before == before:
+            actions.append(PlanAction(*action))
+            definitions.append((name, kind, body, at))
+    return ChangeRecords(actions, definitions)
 
 
 def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
@@ -121,7 +138,10 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
         "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)", found.definitions
     )
     for action in found.actions:
-        if transaction.db.execute(_HAS_ACTION, action[:4]).fetchone() is None:
+        if (
+            transaction.db.execute(_HAS_ACTION, (action.at, action.actor, action.what, action.object)).fetchone()
+            is None
+        ):
             append_record(transaction, *action)
 
 

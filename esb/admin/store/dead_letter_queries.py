@@ -27,6 +27,7 @@ from esb.engine.store.journeys import (
 )
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.message.causes import Cause
 
 Kind = Literal["delivery", "message"]
@@ -124,10 +125,14 @@ _NAMES = {
 _HELD_DELIVERIES = """FROM delivery d INDEXED BY delivery_held JOIN message m ON m.id = d.message
 WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
 _HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
-_DELIVERY = f"""SELECT d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, {_NAMES["d"]}, m.accepted_at,
-d.ended_at, d.attempts, d.crashes, d.size, d.edited IS NOT NULL, {DELIVERY_CAUSE} AS cause"""
-_MESSAGE = f"""SELECT m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]}, m.accepted_at, m.closed_at,
-coalesce(b.size, 0), m.edited IS NOT NULL, m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING}, {MESSAGE_CAUSE} AS cause"""
+_OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error,
+{_NAMES["d"]} AS group_name, m.accepted_at, d.ended_at, d.attempts, d.crashes, d.size,
+d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause""")
+_DELIVERY = f"SELECT {_OF_DELIVERY}"
+_OF_MESSAGE = Columns(f"""m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]} AS group_name, m.accepted_at,
+m.closed_at, coalesce(b.size, 0) AS size, m.edited IS NOT NULL AS is_edited,
+m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING} AS by_delivery, {MESSAGE_CAUSE} AS cause""")
+_MESSAGE = f"SELECT {_OF_MESSAGE}"
 _DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
 _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
 _ONE_DELIVERY = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
@@ -182,11 +187,11 @@ def group_dead_letters(db: sqlite3.Connection, box: HeldQueue, which: Selection 
 def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
     """The groups from their kept counts: the cost does not depend on their sizes."""
     found: list[DeadLetterGroup] = []
-    for *key, count in db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall():
-        state, route, target, mark = key
+    groups = db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall()
+    for state, route, target, mark, count in groups:
         name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
         if which.fingerprint in (None, name) and which.has_route(route):
-            key[3] = index_of(db, mark)
+            key = (state, route, target, index_of(db, mark))
             (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
             query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
             (reason,) = db.execute(query, (row,)).fetchone()
@@ -228,23 +233,24 @@ def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]
 
 
 def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
+    fingerprint, route, target, state, reason, count, first, last, newest = row
     if kind == "delivery":
         name = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
-        example = delivery_id(*db.execute(name, (row[8],)).fetchone())
+        example = delivery_id(*db.execute(name, (newest,)).fetchone())
         rules = []
     else:
-        example, trace = db.execute("SELECT uid, trace FROM message WHERE id = ?", (row[8],)).fetchone()
+        example, trace = db.execute("SELECT uid, trace FROM message WHERE id = ?", (newest,)).fetchone()
         rules = broken_rules(unpack_values(trace))
     return DeadLetterGroup(
-        fingerprint=row[0],
+        fingerprint=fingerprint,
         kind=kind,
-        route=row[1],
-        target=row[2],
-        state=row[3],
-        reason=row[4],
-        count=row[5],
-        first=row[6],
-        last=row[7],
+        route=route,
+        target=target,
+        state=state,
+        reason=reason,
+        count=count,
+        first=first,
+        last=last,
         example=example,
         rule=rules[0] if rules else "",
     )
@@ -309,46 +315,48 @@ def last_rows(items: Sequence[DeadLetter], before: tuple[int, int] = (0, 0)) -> 
     )
 
 
-def _delivery_letter(row: Row) -> DeadLetter:
+def _delivery_letter(cells: Row) -> DeadLetter:
+    row = _OF_DELIVERY.read(cells)
     return DeadLetter(
-        id=delivery_id(row[1], row[2], row[3], row[4]),
+        id=delivery_id(row.uid, row.target, row.nr, row.round),
         kind="delivery",
-        row=row[0],
-        uid=row[1],
-        route=row[5],
-        target=row[2],
-        state=row[6],
-        reason=row[7],
-        fingerprint=row[8],
-        accepted_at=row[9],
-        ended_at=row[10],
-        attempts=row[11],
-        crashes=row[12],
-        size=row[13],
-        edited=bool(row[14]),
-        cause=row[15],
+        row=row.id,
+        uid=row.uid,
+        route=row.route,
+        target=row.target,
+        state=row.state,
+        reason=row.error,
+        fingerprint=row.group_name,
+        accepted_at=row.accepted_at,
+        ended_at=row.ended_at,
+        attempts=row.attempts,
+        crashes=row.crashes,
+        size=row.size,
+        edited=bool(row.is_edited),
+        cause=row.cause,
     )
 
 
-def _message_letter(row: Row) -> DeadLetter:
+def _message_letter(cells: Row) -> DeadLetter:
+    row = _OF_MESSAGE.read(cells)
     return DeadLetter(
-        id=row[1],
+        id=row.uid,
         kind="message",
-        row=row[0],
-        uid=row[1],
-        route=row[2],
+        row=row.id,
+        uid=row.uid,
+        route=row.route,
         target="",
-        state=row[3],
-        reason=row[4],
-        fingerprint=row[5],
-        accepted_at=row[6],
-        ended_at=row[7],
+        state=row.state,
+        reason=row.reason,
+        fingerprint=row.group_name,
+        accepted_at=row.accepted_at,
+        ended_at=row.closed_at,
         attempts=0,
         crashes=0,
-        size=row[8],
-        edited=bool(row[9]),
-        by_delivery=bool(row[10]),
-        cause=row[11],
+        size=row.size,
+        edited=bool(row.is_edited),
+        by_delivery=bool(row.by_delivery),
+        cause=row.cause,
     )
 
 
@@ -372,8 +380,8 @@ def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter |
     if kind == "delivery":
         row = db.execute(_ONE_DELIVERY, (number,)).fetchone()
         return None if row is None else _delivery_letter(row)
-    row = db.execute("SELECT uid FROM message WHERE id = ?", (number,)).fetchone()
-    return None if row is None else read_dead_letter(db, row[0])
+    uid = select_value(db, "SELECT uid FROM message WHERE id = ?", (number,))
+    return None if uid is None else read_dead_letter(db, uid)
 
 
 def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
@@ -411,10 +419,11 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
 
 def _body(db: sqlite3.Connection, number: int | None, media: str | None = None) -> DeadLetterBody | None:
     """A stored body. `media` is the delivery's own media type, where it shares the bytes with its message."""
-    if number is None:
-        return None
     row = db.execute(f"SELECT id, {body_table.content()}, size, media FROM body b WHERE id = ?", (number,)).fetchone()
-    return None if row is None else DeadLetterBody(row[0], row[1], row[2], row[3], media or row[4])
+    if row is None:
+        return None
+    body_id, data, file, size, own_media = row
+    return DeadLetterBody(body_id, data, file, size, media or own_media)
 
 
 def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, int]]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable
+from typing import Any
 
 from msgspec import Struct
 
@@ -20,11 +21,11 @@ from esb.engine.store.outbox.rows import (
     HELD_STATES,
     RELEASED_NOTE,
     Draft,
-    Row,
     add_body,
 )
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, NewBody
+from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
 
 IMMEDIATE_DELIVERIES = 500
@@ -32,8 +33,10 @@ IMMEDIATE_DELIVERIES = 500
 DELIVERIES_PER_S = 100.0
 """Deliveries a second after the first ones."""
 
-_FOUND = """SELECT d.message, d.state, d.target, d.order_key, d.line, d.size, d.expires, m.accepted_at, d.nr, d.body,
-d.edited, d.params, m.uid, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_DELIVERY = Columns("""d.message, d.state, d.target, d.order_key, d.line, d.size, d.expires, m.accepted_at, d.nr,
+d.body, d.edited, d.params, m.uid, d.round""")
+_FOUND = f"""SELECT {_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_IS_HELD = f"{ENDED_IN_PLANNING} AND state IN {HELD_STATES}"
 _AGAIN = f"""UPDATE delivery SET state = 'due', due = ?, seq = ?, line = ?, attempts = 0, crashes = 0, error = '',
 cause = '', note = '{RELEASED_NOTE}', fingerprint = NULL, ended_at = NULL, since = ?, expires = ? WHERE id = ?"""
 _NAMED = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited)
@@ -60,9 +63,9 @@ def _paced_due(now: float, place: int) -> float:
     return now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
 
 
-def _delivery_id(found: Row) -> str:
+def _delivery_id(found: Any) -> str:
     """The id of a delivery that was read."""
-    return delivery_id(found[12], found[2], found[8], found[13])
+    return delivery_id(found.uid, found.target, found.nr, found.round)
 
 
 def release_deliveries(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
@@ -70,31 +73,31 @@ def release_deliveries(transaction: Transaction, rows: Iterable[int], act: Opera
     count = 0
     targets: set[str] = set()
     for number in rows:
-        found = transaction.db.execute(_FOUND, (number,)).fetchone()
-        if found is None or found[1] not in ("dead", "parked"):
+        found = _DELIVERY.read(transaction.db.execute(_FOUND, (number,)).fetchone())
+        if found is None or found.state not in ("dead", "parked"):
             continue
         count += 1
-        targets.add(found[2])
+        targets.add(found.target)
         _release(transaction, number, found, _paced_due(transaction.now, act.ahead + count))
         log_action(transaction, act, f"delivery {_delivery_id(found)}")
     return ActionResult(count, frozenset(targets))
 
 
-def _release(transaction: Transaction, number: int, found: Row, at: float) -> None:
-    message, state, target, key, line, size, expires, accepted_at = found[:8]
+def _release(transaction: Transaction, number: int, found: Any, at: float) -> None:
+    target, key = found.target, found.order_key
     seq = None
     head = True
     if key is not None:
         # A row that is still in its line keeps its place; one that was skipped goes last.
         place = transaction.db.execute("SELECT seq FROM delivery WHERE id = ?", (number,)).fetchone()[0]
-        seq = place if line is not None else ordering.next_place(transaction, target, key)
+        seq = place if found.line is not None else ordering.next_place(transaction, target, key)
         head = ordering.is_head(transaction.db, number, target, key)
-    expires_at = None if expires is not None and expires <= transaction.now else expires
+    expires_at = None if found.expires is not None and found.expires <= transaction.now else found.expires
     due = at if head else None
     given = (due, seq, None if key is None else ordering.IN_LINE, transaction.now, expires_at, number)
     transaction.db.execute(_AGAIN, given)
-    transaction.entries.change_state(target, accepted_at, size, state, "due")
-    lifecycle.reopen_message(transaction, message)
+    transaction.entries.change_state(target, found.accepted_at, found.size, found.state, "due")
+    lifecycle.reopen_message(transaction, found.message)
 
 
 def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
@@ -102,14 +105,15 @@ def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -
     count = 0
     targets: set[str] = set()
     for number in rows:
-        found = transaction.db.execute(_FOUND, (number,)).fetchone()
-        if found is None or found[1] != "delivered" or found[8] >= FIRST_REQUEST_NR:
+        found = _DELIVERY.read(transaction.db.execute(_FOUND, (number,)).fetchone())
+        if found is None or found.state != "delivered" or found.nr >= FIRST_REQUEST_NR:
             continue  # no message waits for the answer to this request any more
-        message, _, target, key, _, size, _, accepted_at, nr, body, edited, params = found[:12]
-        if not _has_body(transaction.db, edited or body):
+        target, key = found.target, found.order_key
+        if not _has_body(transaction.db, found.edited or found.body):
             raise StoreError(f"the body of delivery {_delivery_id(found)} is deleted")
         last = transaction.db.execute(
-            "SELECT max(round) FROM delivery WHERE message = ? AND target = ? AND nr = ?", (message, target, nr)
+            "SELECT max(round) FROM delivery WHERE message = ? AND target = ? AND nr = ?",
+            (found.message, target, found.nr),
         ).fetchone()[0]
         new = transaction.numbers.next_delivery()
         head = key is None or ordering.is_head(transaction.db, new, target, key)
@@ -117,25 +121,25 @@ def resend(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -
         due = _paced_due(transaction.now, act.ahead + count) if head else None
         given = (
             new,
-            message,
+            found.message,
             target,
-            nr,
+            found.nr,
             last + 1,
             due,
             key,
             place,
             line,
-            body,
-            edited,
-            size,
-            params,
+            found.body,
+            found.edited,
+            found.size,
+            found.params,
             transaction.now,
         )
         transaction.db.execute(_ROUND, given)
         transaction.last_rows = (transaction.last_rows[0], max(transaction.last_rows[1], new))
-        transaction.entries.add_delivery(target, accepted_at, "planned")
-        transaction.entries.add_waiting(target, 1, size)
-        lifecycle.reopen_message(transaction, message)
+        transaction.entries.add_delivery(target, found.accepted_at, "planned")
+        transaction.entries.add_waiting(target, 1, found.size)
+        lifecycle.reopen_message(transaction, found.message)
         log_action(transaction, act, f"delivery {_delivery_id(found)}")
         count += 1
         targets.add(target)
@@ -151,11 +155,10 @@ def release_messages(transaction: Transaction, rows: Iterable[int], act: Operato
     count = 0
     for number in rows:
         found = transaction.db.execute(
-            "SELECT route, accepted_at, state, coalesce(edited, body), uid FROM message"
-            f" WHERE id = ? AND {ENDED_IN_PLANNING}",
+            f"SELECT route, accepted_at, state, coalesce(edited, body), uid FROM message WHERE id = ? AND {_IS_HELD}",
             (number,),
         ).fetchone()
-        if found is None or found[2] not in HELD_STATES:
+        if found is None:
             continue
         route, accepted_at, state, body, uid = found
         if body is None:
@@ -169,15 +172,15 @@ def release_messages(transaction: Transaction, rows: Iterable[int], act: Operato
 
 def edit_delivery(transaction: Transaction, number: int, body: NewBody, act: OperatorAction) -> ActionResult:
     """Replaces the body of a held delivery; the planned one is kept beside it."""
-    found = transaction.db.execute(_FOUND, (number,)).fetchone()
-    if found is None or found[1] not in ("dead", "parked"):
+    found = _DELIVERY.read(transaction.db.execute(_FOUND, (number,)).fetchone())
+    if found is None or found.state not in ("dead", "parked"):
         name = f"delivery {number}" if found is None else _delivery_id(found)
         raise StoreError(f"{name} is neither dead nor parked, so it cannot be edited")
     place = _add_body(transaction, body)
     transaction.db.execute("UPDATE delivery SET edited = ?, size = ? WHERE id = ?", (place, body.size, number))
-    _delete_edit(transaction, found[10], found[0])
-    if found[1] in WAITING_STATES:
-        transaction.entries.add_waiting(found[2], 0, body.size - found[5])
+    _delete_edit(transaction, found.edited, found.message)
+    if found.state in WAITING_STATES:
+        transaction.entries.add_waiting(found.target, 0, body.size - found.size)
     log_action(transaction, act, f"delivery {_delivery_id(found)}")
     return ActionResult(1)
 
@@ -185,12 +188,13 @@ def edit_delivery(transaction: Transaction, number: int, body: NewBody, act: Ope
 def edit_message(transaction: Transaction, number: int, body: NewBody, act: OperatorAction) -> ActionResult:
     """Replaces the body of a held message; the original is kept."""
     found = transaction.db.execute("SELECT state, edited, uid FROM message WHERE id = ?", (number,)).fetchone()
-    if found is None or found[0] not in HELD_STATES:
+    state, edited, uid = found or (None, None, None)
+    if state not in HELD_STATES:
         raise StoreError(f"message {number} is neither parked nor quarantined, so it cannot be edited")
     place = _add_body(transaction, body)
     transaction.db.execute("UPDATE message SET edited = ? WHERE id = ?", (place, number))
-    _delete_edit(transaction, found[1], number)
-    log_action(transaction, act, f"message {found[2]}")
+    _delete_edit(transaction, edited, number)
+    log_action(transaction, act, f"message {uid}")
     return ActionResult(1)
 
 
@@ -205,9 +209,9 @@ def _delete_edit(transaction: Transaction, body: int | None, message: int) -> No
     """Deletes an earlier edited body, unless something of its message was planned or sent with it."""
     if body is None or transaction.db.execute(_NAMED, {"body": body, "message": message}).fetchone() is not None:
         return
-    file = transaction.db.execute("SELECT file FROM body WHERE id = ?", (body,)).fetchone()
-    if file is not None and file[0] is not None:
-        transaction.removed_files.append(file[0])
+    file = select_value(transaction.db, "SELECT file FROM body WHERE id = ?", (body,))
+    if file is not None:
+        transaction.removed_files.append(file)
     transaction.db.execute("DELETE FROM body WHERE id = ?", (body,))
 
 
@@ -216,20 +220,21 @@ def discard_deliveries(transaction: Transaction, rows: Iterable[int], act: Opera
     count = 0
     targets: set[str] = set()
     for number in rows:
-        found = transaction.db.execute(_FOUND, (number,)).fetchone()
-        if found is None or found[1] not in ("dead", "parked"):
+        found = _DELIVERY.read(transaction.db.execute(_FOUND, (number,)).fetchone())
+        if found is None or found.state not in ("dead", "parked"):
             continue
-        message, state, target, key, line, size, _, accepted_at = found[:8]
+        target, key = found.target, found.order_key
         transaction.db.execute(
             "UPDATE delivery SET state = 'dropped', due = NULL, error = ?, cause = '', fingerprint = NULL, ended_at = ?"
             " WHERE id = ?",
             (f"discarded: {act.why}", transaction.now, number),
         )
-        transaction.entries.change_state(target, accepted_at, size, state, "dropped")
+        transaction.entries.change_state(target, found.accepted_at, found.size, found.state, "dropped")
         targets |= {
-            row.target for row in (ordering.leave_line(transaction, number, target, key) if line is not None else ())
+            row.target
+            for row in (ordering.leave_line(transaction, number, target, key) if found.line is not None else ())
         }
-        lifecycle.reopen_message(transaction, message)
+        lifecycle.reopen_message(transaction, found.message)
         log_action(transaction, act, f"delivery {_delivery_id(found)}")
         count += 1
     return ActionResult(count, frozenset(targets))
@@ -240,9 +245,9 @@ def discard_messages(transaction: Transaction, rows: Iterable[int], act: Operato
     count = 0
     for number in rows:
         found = transaction.db.execute(
-            f"SELECT route, accepted_at, state, uid FROM message WHERE id = ? AND {ENDED_IN_PLANNING}", (number,)
+            f"SELECT route, accepted_at, state, uid FROM message WHERE id = ? AND {_IS_HELD}", (number,)
         ).fetchone()
-        if found is None or found[2] not in HELD_STATES:
+        if found is None:
             continue
         route, accepted_at, state, uid = found
         transaction.db.execute(

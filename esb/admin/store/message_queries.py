@@ -147,12 +147,13 @@ def find_delivery(db: sqlite3.Connection, name: str) -> int | None:
         " WHERE m.uid = ?",
         (name[:36],),
     )
-    return next((row[0] for row in rows.fetchall() if delivery_id(*row[1:]) == name), None)
+    return next((row for row, *parts in rows.fetchall() if delivery_id(*parts) == name), None)
 
 
 def targets(db: sqlite3.Connection) -> list[TargetFigures]:
     """The waiting, parked and dead deliveries of each target that has any."""
-    rows = {name: (n, size) for name, n, size in db.execute("SELECT target, rows, bytes FROM waiting")}
+    waiting = db.execute("SELECT target, rows, bytes FROM waiting").fetchall()
+    rows, sizes = {name: n for name, n, _ in waiting}, {name: size for name, _, size in waiting}
     held: dict[tuple[str, str], int] = {
         (state, name): n
         for state, name, n in db.execute(
@@ -161,12 +162,12 @@ def targets(db: sqlite3.Connection) -> list[TargetFigures]:
     }
     delivered: dict[str, int] = dict(db.execute(TARGET_FIGURES))
     away = dict(count_by_target(db))
-    names = sorted({name for name, (n, _) in rows.items() if n} | {name for _, name in held} | set(delivered))
+    names = sorted({name for name, n in rows.items() if n} | {name for _, name in held} | set(delivered))
     return [
         TargetFigures(
             target=name,
-            waiting=rows.get(name, (0, 0))[0] - held.get(("parked", name), 0),
-            bytes=rows.get(name, (0, 0))[1],
+            waiting=rows.get(name, 0) - held.get(("parked", name), 0),
+            bytes=sizes.get(name, 0),
             parked=held.get(("parked", name), 0),
             dead=held.get(("dead", name), 0),
             delivered=delivered.get(name, 0),

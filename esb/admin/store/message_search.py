@@ -320,10 +320,10 @@ def read_texts(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Mes
             attempts = dict.fromkeys(
                 (target, code, *_failure_texts(params)) for target, _, code, params in rows if code
             )
+            source, data, file, media, headers = origin
             found[message] = MessageTexts(
-                unpack_values(origin[0]), list(reasons), list(attempts), origin[1], origin[2], origin[3] or "",
-                unpack_texts(origin[4]),
-            )  # fmt: skip
+                unpack_values(source), list(reasons), list(attempts), data, file, media or "", unpack_texts(headers)
+            )
     return found
 
 

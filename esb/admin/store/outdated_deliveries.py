@@ -81,7 +81,10 @@ def read_candidates(
     `current` configuration has planned since the bus `started` are left out: a start may bring other plugins."""
     rows = [row for (row,) in db.execute(_WAITING, {"target": target, "after": after, "limit": SCANNED_ROWS})]
     given = {"rows": json.dumps(rows), "current": json.dumps(current), "started": started, "limit": limit}
-    found = [Candidate(delivery_id(row[1], target, *row[2:4]), *row) for row in db.execute(_CANDIDATES, given)]
+    found = [
+        Candidate(delivery_id(uid, target, nr, round_), row, uid, nr, round_, *rest)
+        for row, uid, nr, round_, *rest in db.execute(_CANDIDATES, given)
+    ]
     if len(found) == limit:
         return found, found[-1].row
     return found, rows[-1] if len(rows) == SCANNED_ROWS else None
@@ -92,7 +95,7 @@ def read_unfinished(
 ) -> tuple[list[str], int]:
     """Some ids and the number of messages in these routes that an earlier configuration still plans or gathers."""
     rows = db.execute(_UNFINISHED, (json.dumps(list(routes)), json.dumps([*current, ""]), limit)).fetchall()
-    return [uid for uid, _ in rows], rows[0][1] if rows else 0
+    return [uid for uid, _ in rows], next((count for _, count in rows), 0)
 
 
 def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:
@@ -107,7 +110,7 @@ def find_conflicts(db: sqlite3.Connection, wanted: Mapping[str, Sequence[Encoded
     rows = {name: row for name in wanted if (row := db.execute(query, (find_delivery(db, name),)).fetchone())}
     keys = [item.order_key for name in rows for item in wanted[name] if item.target and item.order_key is not None]
     keys = [form for key in keys for form in cipher_of(db).index_forms(key)]
-    later = db.execute(_LATEST, (min(row[0] for row in rows.values()), json.dumps(keys))).fetchall() if keys else ()
+    later = db.execute(_LATEST, (min(row for row, *_ in rows.values()), json.dumps(keys))).fetchall() if keys else ()
     latest = {(target, key): message for target, key, message in sorted(later)}
     return {name: found for name, row in rows.items() if (found := _find_conflict(db, row, wanted[name], latest))}
 

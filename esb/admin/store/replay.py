@@ -123,8 +123,8 @@ def resend_outputs(
     for name, outputs in wanted.items():
         number = find_delivery(transaction.db, name)
         if number is not None and outputs and outputs[0].target:
-            is_held = transaction.db.execute(_ROW, (number,)).fetchone()[3] in ("dead", "parked")
-            if is_held and (names := _redirect(transaction, number, outputs, act)):
+            _, _, _, state, _ = transaction.db.execute(_ROW, (number,)).fetchone()
+            if state in ("dead", "parked") and (names := _redirect(transaction, number, outputs, act)):
                 found[name] = " ".join(names)
             continue
         number = None if number is None else _prepare_row(transaction, number, act)
@@ -169,7 +169,8 @@ def _prepare_row(transaction: Transaction, number: int, act: OperatorAction) -> 
         resend(transaction, [number], act)
     rounds = transaction.db.execute(_ROUNDS, (message, target, nr)).fetchall()
     if state == "delivered":
-        return int(rounds[-1][0])
+        newest, _ = rounds[-1]
+        return int(newest)
     has_it = any(state == "delivered" for _, state in rounds)
     return number if state in ("dead", "parked") and not has_it else None
 

@@ -59,7 +59,10 @@ def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, s
         " WHERE d.id = ?",
         (None if head is None else head.row,),
     ).fetchone()
-    return None if row is None else (delivery_id(*row[:4]), row[4])
+    if row is None:
+        return None
+    *parts, state = row
+    return delivery_id(*parts), state
 
 
 def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]:

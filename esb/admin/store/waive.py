@@ -19,9 +19,10 @@ def waive_rule(transaction: Transaction, rows: Iterable[int], act: OperatorActio
     acted = ActionResult()
     for number in rows:
         found = transaction.db.execute("SELECT trace, source FROM message WHERE id = ?", (number,)).fetchone()
-        if found is None or rule not in broken_rules(unpack_values(found[0])):
+        trace, packed_source = found or (None, None)
+        if rule not in broken_rules(unpack_values(trace)):
             continue
-        source = dict(unpack_values(found[1]))
+        source = dict(unpack_values(packed_source))
         before = [item for item in source.get(WAIVED_KEY, ()) if item["rule"] != rule]
         source[WAIVED_KEY] = [*before, {"rule": rule, "by": act.actor, "why": act.why}]
         transaction.db.execute("UPDATE message SET source = ? WHERE id = ?", (pack(source), number))

@@ -105,7 +105,10 @@ def add_calls(transaction: Transaction, calls: Mapping[str, Mapping[tuple[str, s
 
 def read_calls(db: sqlite3.Connection, since: int) -> dict[tuple[str, str, str], Calls]:
     """The calls by source, version and caller, of the days on which the caller has called since then."""
-    return {tuple(row[:3]): Calls(*row[3:]) for row in db.execute(_READ, {"since": since})}
+    return {
+        (source, version, caller): Calls(*calls)
+        for source, version, caller, *calls in db.execute(_READ, {"since": since})
+    }
 
 
 def has_old_days(db: sqlite3.Connection, today: int) -> bool:

@@ -98,9 +98,10 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
         found = db.execute(_BEST_MATCH.format(condition), given).fetchone()
         if found is None:
             continue
+        awaited_id, messages = found
         if answer.refusal or not is_envelope:
             outcome = {
-                "id": found[0], "messages": found[1], "is_envelope": is_envelope,
+                "id": awaited_id, "messages": messages, "is_envelope": is_envelope,
                 "state": "refused" if answer.refusal else "accepted", "reason": answer.refusal[:MAX_REASON_CHARS],
                 "expires": transaction.now + (OPEN_LIFETIME_S if answer.refusal else ENDED_LIFETIME_S),
             }  # fmt: skip

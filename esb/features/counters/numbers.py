@@ -15,6 +15,7 @@ from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.selects import select_value
 
 MAX_NUMBER: Final = 999_999_999
 """The number after which a counter begins again at 1."""
@@ -99,8 +100,8 @@ def set_next(transaction: Transaction, name: str, number: int) -> None:
 def find_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str]) -> list[int] | None:
     """The numbers that one of these tickets has got from the same counters."""
     for ticket in tickets:
-        found = transaction.db.execute("SELECT numbers FROM counted WHERE ticket = ?", (ticket,)).fetchone()
-        if found is not None and (given := _decode(found[0]))[0] == list(names):
+        found = select_value(transaction.db, "SELECT numbers FROM counted WHERE ticket = ?", (ticket,))
+        if found is not None and (given := _decode(found))[0] == list(names):
             return given[1]
     return None
 
@@ -116,7 +117,7 @@ def find_stopped(transaction: Transaction, names: Sequence[str]) -> Counter | No
 
 def count(transaction: Transaction, names: Sequence[str]) -> list[int]:
     """The next number of each counter. A name may come several times."""
-    return [transaction.db.execute(_NEXT, (name, transaction.now)).fetchall()[0][0] for name in names]
+    return [n for name in names for (n,) in transaction.db.execute(_NEXT, (name, transaction.now)).fetchall()]
 
 
 def save_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str], given: Sequence[int]) -> None:

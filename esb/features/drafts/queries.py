@@ -30,7 +30,10 @@ def read_drafts(db: sqlite3.Connection, kind: DraftKind) -> list[DraftRow]:
 def read_draft(db: sqlite3.Connection, kind: DraftKind, id: str) -> tuple[DraftRow, bytes] | None:
     """A draft with its content."""
     row = db.execute("SELECT revision, about, content FROM draft WHERE kind = ? AND id = ?", (kind, id)).fetchone()
-    return None if row is None else (DraftRow(id, kind, row[0], row[1]), row[2])
+    if row is None:
+        return None
+    revision, about, content = row
+    return DraftRow(id, kind, revision, about), content
 
 
 def save_draft(transaction: Transaction, draft: DraftRow, content: bytes | None = None) -> bool:

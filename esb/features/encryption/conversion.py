@@ -27,6 +27,7 @@ from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.sqlite.purge import empty_wal, purge_database
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe
 
@@ -56,8 +57,8 @@ class Position(Struct, frozen=True):
 
 
 def read_position(db: sqlite3.Connection) -> Position:
-    found = db.execute("SELECT position FROM conversion").fetchone()
-    return Position() if found is None else msgspec.msgpack.decode(found[0], type=Position)
+    found = select_value(db, "SELECT position FROM conversion")
+    return Position() if found is None else msgspec.msgpack.decode(found, type=Position)
 
 
 def save_position(db: sqlite3.Connection, position: Position) -> None:

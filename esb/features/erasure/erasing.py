@@ -78,7 +78,7 @@ _ALWAYS: Final = {
 
 def find_remains(db: sqlite3.Connection, subject: Subject) -> dict[str, str]:
     """A line for each place, by its name. A short value is in many texts by chance, and is not searched in them."""
-    rows = [row for row in cursor_table.read_values(db) if not row[0].startswith("drift.")]
+    rows = [(owner, value) for owner, value in cursor_table.read_values(db) if not owner.startswith("drift.")]
     places = {  # a source would read everything again without its position
         f"the stored position or state of {source}": "it has the value until a newer one replaces it"
         for source in sorted({source for source, value in rows if subject.is_in(value)})

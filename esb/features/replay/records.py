@@ -128,7 +128,8 @@ def send_step(
 def is_unchanged(db: sqlite3.Connection, name: str, kind: str) -> bool:
     """Whether a delivery is still in the selected state. A delivered one must not have been sent again since."""
     found = db.execute(_STATE, (find_delivery(db, name),)).fetchone()
-    return found is not None and found[0] == kind and not (kind == "delivered" and found[1])
+    state, is_sent_again = found or (None, False)
+    return state == kind and not (kind == "delivered" and is_sent_again)
 
 
 def count_outcomes(

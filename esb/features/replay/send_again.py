@@ -19,6 +19,7 @@ from esb.engine.staged.store.continuation import plan_again
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import MESSAGE_CAUSE, read_journey
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
 from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
 from esb.features.replay.job import open_planning, read_halts
@@ -42,8 +43,8 @@ _REFUSALS: Final = {
 
 def find_dropped(db: sqlite3.Connection, uid: str) -> int | None:
     """The row of a message that its route has dropped, and of which nothing was made."""
-    found = db.execute(_DROPPED, (uid,)).fetchone()
-    return None if found is None else int(found[0])
+    found = select_value(db, _DROPPED, (uid,))
+    return None if found is None else int(found)
 
 
 def reopen_dropped(transaction: Transaction, uid: str, act: OperatorAction) -> list[str]:

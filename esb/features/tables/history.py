@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import select_value
 
 MAX_CHANGES, MAX_CONTENTS = 1000, 50
 """The changes of one table that are retained, and those among them that can be undone."""
@@ -63,7 +64,7 @@ def delete_pending(transaction: Transaction, id: str) -> None:
 
 
 def _decode(rows: sqlite3.Cursor) -> list[TableChange]:
-    return [msgspec.msgpack.decode(row[0], type=TableChange) for row in rows]
+    return [msgspec.msgpack.decode(about, type=TableChange) for about, *_ in rows]
 
 
 def read_pending(db: sqlite3.Connection) -> list[TableChange]:
@@ -83,8 +84,8 @@ def read_newest(db: sqlite3.Connection) -> dict[str, TableChange]:
 
 
 def read_content(db: sqlite3.Connection, name: str, id: str) -> bytes | None:
-    row = db.execute("SELECT content FROM table_change WHERE name = ? AND id = ?", (name, id)).fetchone()
-    return None if row is None else row[0]
+    found: bytes | None = select_value(db, "SELECT content FROM table_change WHERE name = ? AND id = ?", (name, id))
+    return found
 
 
 def add_uses(transaction: Transaction, uses: Mapping[tuple[str, str], int]) -> None:

@@ -60,7 +60,10 @@ def read_sent(
     """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, its body, and
     the body of its message where that differs. A delivery that died without an answer is left out."""
     rows = reversed(db.execute(_SENT, (target, since, limit)).fetchall())
-    found = [(msgspec.msgpack.decode(row[0], type=SentRecord), bool(row[1]), row[2:4], row[4:6]) for row in rows]
+    found = [
+        (msgspec.msgpack.decode(record, type=SentRecord), bool(dead), (data, file), (origin, origin_file))
+        for record, dead, data, file, origin, origin_file in rows
+    ]
     return [
         (record, dead, body, origin)
         for record, dead, body, origin in found

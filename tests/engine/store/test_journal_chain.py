@@ -10,7 +10,7 @@ import pytest
 from support.store_builders import NOW, opened, rows_of
 
 from esb.admin.store import config_history, journal_check
-from esb.admin.store.config_history import ChangeRecords
+from esb.admin.store.config_history import ChangeRecords, PlanAction
 from esb.admin.store.journal_check import Progress, verify_step
 from esb.clock import VirtualClock
 from esb.engine.store import journal_chain, journal_gaps, old_records
@@ -232,7 +232,7 @@ async def test_retention_that_runs_often_seldom_adds_a_record_of_its_own(
 
 
 async def test_changes_from_the_store_of_another_worker_join_the_chain_once(journal: Journal) -> None:
-    found = ChangeRecords([(NOW - 5, "ann", "approve", "plan c", "")])
+    found = ChangeRecords([PlanAction(NOW - 5, "ann", "approve", "plan c", "", "c")])
     for _ in range(2):
         await journal.store.write(partial(config_history.import_changes, found=found))
     progress = await journal.verify()

@@ -44,8 +44,8 @@ class Columns:
 
 
 def select_value(db: sqlite3.Connection, query: str, parameters: Sequence[Any] | Mapping[str, Any] = ()) -> Any:
-    """The only cell of the first row; None without a row."""
-    (value,) = db.execute(query, parameters).fetchone() or (None,)
+    """The first cell of the first row; None without a row."""
+    value, *_ = db.execute(query, parameters).fetchone() or (None,)
     return value
 
 

@@ -18,7 +18,7 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
-from esb.engine.store.outbox.rows import Draft, add_messages, pack
+from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.stages import Stage
@@ -47,10 +47,11 @@ def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[i
     has another body."""
     stored = transaction.db.execute(_KNOWN, (new.uid,)).fetchone()
     if stored is not None:
-        return stored[0] in (None, new.body.sha256)
+        (sha256,) = stored
+        return sha256 in (None, new.body.sha256)
     chunk = Draft(None, None)
     add_messages(chunk, [new], transaction.numbers, transaction.now)
-    row = chunk.messages[0][0]
+    row = MESSAGE_CELLS.read(chunk.messages[0]).id
     transaction.insert([chunk])
     stored = [
         (row, step, target, item.about, pack(item))

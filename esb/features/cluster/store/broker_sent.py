@@ -77,10 +77,10 @@ def read_followers(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limi
 
 def _ready_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> list[int]:
     line = db.execute(_LINE, (head.target, head.order_key and index_of(db, head.order_key), limit + 1)).fetchall()
-    if not line or line[0][0] != head.row:
+    if [row for row, _, _ in line[:1]] != [head.row]:
         return []
-    ready = itertools.takewhile(lambda row: row[1] == "due" and row[2] is None, line[1:])
-    return [row[0] for row in ready]
+    followers = (row if state == "due" and due is None else 0 for row, state, due in line[1:])
+    return list(itertools.takewhile(bool, followers))
 
 
 def add_receipts(transaction: Transaction, bundles: Sequence[tuple[str, bytes]], sent: Sequence[int]) -> list[int]:

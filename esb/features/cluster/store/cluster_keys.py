@@ -57,8 +57,8 @@ def claim_keys(transaction: Transaction, keys: Sequence[ClusterKey]) -> list[Clu
 def _claim_key(transaction: Transaction, item: ClusterKey) -> ClusterKey:
     name = stored_name(transaction.db, (item.scope, item.key), "keyring")
     found = transaction.db.execute(_READ_OWNER, name).fetchone()
-    if found is not None and found[2] > transaction.now:
-        return ClusterKey(item.scope, item.key, *found)
+    if found is not None and (known := ClusterKey(item.scope, item.key, *found)).expires > transaction.now:
+        return known
     transaction.db.execute(_SAVE_OWNER, (*name, item.node, item.sha256, item.expires))
     return item
 
