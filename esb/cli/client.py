@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from esb.admin.api.addresses import ACTOR_HEADER, JOURNAL_PATH, Address, admin_addresses, format_address, send_request
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 from esb.admin.request_parsing import check_unicode
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.local_time import read_typed_times, with_local_times
@@ -29,7 +29,7 @@ from esb.network.tls import client_context
 from esb.redaction import Secrets, printable
 
 if TYPE_CHECKING:
-    from esb.admin.api.merge_responses import AbsentJson
+    from esb.admin.api.merge_rules import AbsentJson
 
 
 class NotConnected(ConnectionError):

@@ -15,12 +15,8 @@ import msgspec
 
 from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.addresses import send_request
-from esb.admin.api.merge_responses import (
-    AbsentMember,
-    MemberResponse,
-    Replies,
-    merge_responses,
-)
+from esb.admin.api.merge_responses import AbsentMember, Replies, merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, list_endpoints

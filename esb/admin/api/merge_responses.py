@@ -3,25 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypedDict, cast
+from typing import Any
 
 from msgspec import Struct
 
-from esb.admin.api.merge_rules import merge_values
+from esb.admin.api.merge_rules import MemberResponse, merge_values
+from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import Forbidden
 
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-
 NO_WORKER = "no worker responds"
-
-
-class MemberResponse(Struct, frozen=True):
-    """The response of one worker or node. `name` is "worker 2" or "node b"; status 0 means no response."""
-
-    name: str
-    status: int
-    answer: Any = None
 
 
 class AbsentMember(Struct, frozen=True):
@@ -32,25 +22,6 @@ class AbsentMember(Struct, frozen=True):
     state: str = "silent"
     since: str | None = None
     reason: str = ""
-
-
-class AbsentJson(TypedDict):
-    name: str
-    state: str
-    since: str | None
-    reason: str
-
-
-class Gaps(TypedDict, total=False):
-    """The fields that any response gets when members are missing in it. `others` are the nodes of a stopped one."""
-
-    absent: list[AbsentJson]
-    alone: bool
-    others: list[str]
-
-
-def gaps_of(response: Mapping[str, object]) -> Gaps:
-    return cast(Gaps, response)
 
 
 class Replies(Struct, frozen=True):

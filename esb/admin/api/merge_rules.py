@@ -1,4 +1,4 @@
-"""The marks by which the type of a response says how the values of several members are merged.
+"""The responses of several members, and the marks by which their type says how their values are merged.
 
 Without a mark numbers are added, booleans are combined by "and", lists are joined, and the first text that is not empty
 counts. Any function of the values can be a mark: `Annotated[int, min]`.
@@ -15,8 +15,10 @@ from typing import (
     Final,
     NotRequired,
     Required,
+    TypedDict,
     TypeVar,
     Union,
+    cast,
     get_args,
     get_origin,
     get_type_hints,
@@ -108,3 +110,30 @@ def _join_entries(entries: Sequence[Any], kind: object) -> list[Any]:
         identity = tuple(str(entry.get(key)) for key in keys) or number
         groups.setdefault(identity if isinstance(entry, (dict, list)) else repr(entry), []).append(entry)
     return [group[0] if len(group) == 1 else merge_values(group, kind) for group in groups.values()]
+
+
+class MemberResponse(Struct, frozen=True):
+    """The response of one worker or node. `name` is "worker 2" or "node b"; status 0 means no response."""
+
+    name: str
+    status: int
+    answer: Any = None
+
+
+class AbsentJson(TypedDict):
+    name: str
+    state: str
+    since: str | None
+    reason: str
+
+
+class Gaps(TypedDict, total=False):
+    """The fields that any response gets when members are missing in it. `others` are the nodes of a stopped one."""
+
+    absent: list[AbsentJson]
+    alone: bool
+    others: list[str]
+
+
+def gaps_of(response: Mapping[str, object]) -> Gaps:
+    return cast(Gaps, response)

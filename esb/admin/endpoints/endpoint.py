@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
-from esb.admin.api.merge_responses import MemberResponse
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters

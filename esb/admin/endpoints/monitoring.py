@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.admin import request_types as requests
-from esb.admin.api.merge_responses import MemberResponse
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.audit import list_records, verify_chains

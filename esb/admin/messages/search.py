@@ -11,7 +11,7 @@ from typing import Any, Final, NotRequired, TypedDict, get_args
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Received, Redactor
-from esb.admin.api.merge_responses import MemberResponse
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.body_search import BodyScanner, cut_excerpt
 from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start

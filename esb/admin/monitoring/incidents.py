@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 
 from msgspec import Struct
 
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 
 if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, cast
 
 from aiohttp import web
 
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import GroupJson

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 
 from aiohttp import web
 
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 from esb.admin.changes.config_view import RouteConfig, TargetConfig
 from esb.admin.messages.message_view import MessageList
 from esb.admin.monitoring.part_activity import Activity

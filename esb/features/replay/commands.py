@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypedDict, cast
 
 import click
 
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 from esb.cli.client import call_api
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.options import config_option, json_option, table_options

@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from esb.admin.api.merge_responses import gaps_of
+from esb.admin.api.merge_rules import gaps_of
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import command, url

@@ -18,20 +18,10 @@ from aiohttp import web
 from esb.admin.access.providers import Accounts, Answer, Question, read_accounts
 from esb.admin.access.rights import principal_of, require_role
 from esb.admin.api.addresses import JOURNAL_PATH, admin_addresses
-from esb.admin.api.http_api import (
-    PROVIDER_PATH,
-    USERS_PATH,
-    AdminApi,
-    Site,
-    serve_application,
-)
+from esb.admin.api.http_api import PROVIDER_PATH, USERS_PATH, AdminApi, Site, serve_application
 from esb.admin.api.members import READ_TIMEOUT_S, call_worker, encode_request
-from esb.admin.api.merge_responses import (
-    NO_WORKER,
-    MemberResponse,
-    Replies,
-    merge_responses,
-)
+from esb.admin.api.merge_responses import NO_WORKER, Replies, merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import problem
 from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S

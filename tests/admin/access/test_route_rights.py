@@ -21,7 +21,8 @@ from support.users import SECTIONS, bearer, limited_user, sign_in
 from esb import Reply
 from esb.admin.access.rights import Principal, with_grants
 from esb.admin.api.members import Members, find_shared_endpoint
-from esb.admin.api.merge_responses import MemberResponse, merge_responses
+from esb.admin.api.merge_responses import merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import error_response
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints, scopes

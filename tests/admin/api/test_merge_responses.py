@@ -8,7 +8,8 @@ import pytest
 from support.merging import merged
 
 from esb.admin import request_parsing as question
-from esb.admin.api.merge_responses import AbsentMember, MemberResponse, merge_responses
+from esb.admin.api.merge_responses import AbsentMember, merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.endpoints import find_endpoint
 
 KNOWS = MemberResponse("node a", 200, {"released": 1})

@@ -13,7 +13,8 @@ import pytest
 from msgspec import Struct
 
 from esb import Component, Context, Message, hook
-from esb.admin.api.merge_responses import MemberResponse, merge_responses
+from esb.admin.api.merge_responses import merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import create_control_bus
 from esb.admin.dry_run.explain import example_message, explain
 from esb.admin.dry_run.replan import Replanner

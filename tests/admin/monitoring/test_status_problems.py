@@ -10,7 +10,8 @@ import pytest
 from click.testing import CliRunner
 from support.command_bus import CommandBus
 
-from esb.admin.api.merge_responses import MemberResponse, merge_responses
+from esb.admin.api.merge_responses import merge_responses
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.messages.waiting_reasons import Halt, halt_json
