@@ -22,9 +22,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from esb.admin.dry_run.replan import Replanner, open_replanner
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.dry_run.replan import Replanner, open_replanner
 from esb.engine.routing.content_router import Router
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionEncoder, PlanContext

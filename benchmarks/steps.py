@@ -32,10 +32,10 @@ from lxml import etree
 from msgspec import Struct
 from workloads import ORDER
 
-from esb.admin.dry_run.replan import open_replanner
 from esb.cli import logging_setup as logs
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.dry_run.replan import open_replanner
 from esb.engine.routing.planner import Planner
 from esb.engine.store.records import NewBody
 from esb.message.message import Headers, Message

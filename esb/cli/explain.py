@@ -94,10 +94,10 @@ async def _explain_body(
     today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
 ) -> object:
     from esb.admin.access.redactor import Redactor
-    from esb.admin.dry_run.explain import example_message, explain
-    from esb.admin.dry_run.replan import open_watched_replanner
     from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock
+    from esb.dry_run.explain import example_message, explain
+    from esb.dry_run.replan import open_watched_replanner
 
     async with _open_config_at(today, at) as config:
         if route not in config.routes:

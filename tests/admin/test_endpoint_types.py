@@ -11,14 +11,14 @@ from esb.admin import request_types
 from esb.admin.changes.config_plan import OrphanedDeliveries, OrphanedJson
 from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, ImpactJson
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.explain import Explanation
-from esb.admin.dry_run.impact import DifferenceGroup, Impact
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.endpoint import Parameter
 from esb.admin.messages.step_view import ExplanationJson
 from esb.admin.monitoring.health import read_health
 from esb.admin.monitoring.recent_log import LEVELS
 from esb.config.tools.diff import Change
+from esb.dry_run.explain import Explanation
+from esb.dry_run.impact import DifferenceGroup, Impact
 
 
 def types_within(kind: Any) -> Iterator[Any]:

@@ -9,8 +9,8 @@ import pytest
 from support.command_bus import CommandBus
 from support.waiting import block_until
 
-from esb.admin.dry_run.explain import example_message, explain
-from esb.admin.dry_run.replan import Replanner
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary.control import start_configured
 from esb.features.canary.promotion import promote

@@ -6,9 +6,9 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import fields
 
-from esb.admin.dry_run.explain import Explanation
-from esb.admin.dry_run.impact import Impact
 from esb.config.tools.diff import Change
+from esb.dry_run.explain import Explanation
+from esb.dry_run.impact import Impact
 from esb.features.canary.evidence import TrialRecord
 from esb.features.cluster.nodes.member_list import Member
 

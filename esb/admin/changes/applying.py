@@ -18,8 +18,6 @@ from esb.admin.changes.approvals import ChangeState, check_approved, set_approva
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
-from esb.admin.dry_run.impact import impact_on
-from esb.admin.dry_run.replan import load_definition
 from esb.admin.store import config_history
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.config.loader import load
@@ -41,6 +39,8 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
+from esb.dry_run.impact import impact_on
+from esb.dry_run.replan import load_definition
 from esb.engine.bus import Bus
 from esb.engine.gc_tuning import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config

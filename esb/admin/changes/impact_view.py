@@ -8,7 +8,7 @@ from typing import TypedDict
 from esb.admin.api.merge_rules import (
     Identity,
 )
-from esb.admin.dry_run.impact import DifferenceKind
+from esb.dry_run.impact import DifferenceKind
 from esb.redaction import hide_quoted
 
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.dry_run.replan import load_definition
 from esb.config.locations import last_good_files, plugins_folder, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_last_good
+from esb.dry_run.replan import load_definition
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores

@@ -16,8 +16,8 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.changes.waiting_report import MAX_EXAMPLES, PARKED, REPLACED, UpdateReport, add_report, first_examples
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest

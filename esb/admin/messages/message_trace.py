@@ -7,8 +7,6 @@ from contextlib import asynccontextmanager
 
 from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.explain import Explanation, explain
-from esb.admin.dry_run.explain_lines import ExplainLine
 from esb.admin.messages.message_view import DeliveryDetails, MessageDetails, findable_by, show_message
 from esb.admin.messages.search_terms import finds_any_spelling
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
@@ -18,6 +16,8 @@ from esb.admin.serializers import AttemptJson, WithNext, format_time, to_plain
 from esb.admin.store import message_queries
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
+from esb.dry_run.explain import Explanation, explain
+from esb.dry_run.explain_lines import ExplainLine
 from esb.engine.routing.content_router import CaseDecision
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.store.key_owners import forwarded_ids

@@ -16,7 +16,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.applying import load_config
-from esb.admin.dry_run.replan import Replanner, load_definition, open_watched_replanner
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
@@ -24,6 +23,7 @@ from esb.config.loader import load
 from esb.config.locations import plugins_folder
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
+from esb.dry_run.replan import Replanner, load_definition, open_watched_replanner
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import CaseDecision, Router
 from esb.engine.routing.step_runner import DecisionLog

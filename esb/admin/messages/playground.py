@@ -9,12 +9,12 @@ import msgspec
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.explain import example_message
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import PastedMessage
 from esb.config.model import Config
 from esb.config.pseudonyms import blank_pseudonyms
+from esb.dry_run.explain import example_message
 
 MAX_PASTED_BYTES: Final = 1_000_000
 

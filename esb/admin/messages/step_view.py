@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from esb.admin.access.redactor import WITHHELD, Redactor
 from esb.admin.api.merge_rules import Identity
-from esb.admin.dry_run.explain import explain
-from esb.admin.dry_run.replan import Replanner
 from esb.admin.serializers import BodyJson, to_plain, with_whole_size
+from esb.dry_run.explain import explain
+from esb.dry_run.replan import Replanner
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery, OpenMessage

@@ -13,7 +13,6 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import Trials, is_signed
-from esb.admin.dry_run.replan import Replanner
 from esb.admin.store import config_history, message_queries
 from esb.config.loader import load
 from esb.config.locations import read_companion_files, restore_config
@@ -21,6 +20,7 @@ from esb.config.model import Canary, Config, Place
 from esb.config.rules import find_rules
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target
+from esb.dry_run.replan import Replanner
 from esb.engine.bus import Bus
 from esb.engine.reload import Change, ChangeSteps
 from esb.engine.routing.component_services import BusServices

@@ -9,9 +9,9 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct, field
 
-from esb.admin.dry_run.impact import ComparedMessage, DifferenceKind, Impact, ImpactComparison
-from esb.admin.dry_run.replan import Replanner
 from esb.config.policies.canary_limits import MIN_MESSAGES, DeliveryCounts, Evidence, merge_evidence
+from esb.dry_run.impact import ComparedMessage, DifferenceKind, Impact, ImpactComparison
+from esb.dry_run.replan import Replanner
 from esb.engine.store.records import OpenMessage
 
 MAX_COMPARISONS: Final = 1000

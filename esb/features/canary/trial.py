@@ -13,11 +13,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.admin.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.clock import Clock
 from esb.config.model import Canary, Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
+from esb.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.previews import IS_COMPARING
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded

@@ -19,9 +19,9 @@ from esb.admin.api.merge_rules import (
 )
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
+from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.messages.step_view import OutputJson
 from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.request_parsing import (

@@ -18,9 +18,9 @@ from msgspec import Struct
 from esb.admin.api.members import Members
 from esb.admin.changes.applying import PlanOutdated, load_planned
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import write_outputs
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.replay import Selected

@@ -9,8 +9,8 @@ from typing import Final
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.dead_letter_commands import write_outputs
+from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import WithNext
 from esb.admin.store import message_queries

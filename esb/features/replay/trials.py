@@ -15,7 +15,7 @@ from esb.engine.store.outbox import unsaved_counts
 from esb.message.causes import received_cause
 
 if TYPE_CHECKING:
-    from esb.admin.dry_run.failed_deliveries import DeliveryTrial
+    from esb.admin.held.failed_deliveries import DeliveryTrial
 
 DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
 SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}

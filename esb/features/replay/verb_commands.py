@@ -50,8 +50,8 @@ from esb.features.replay.trials import (
 from esb.redaction import printable
 
 if TYPE_CHECKING:
-    from esb.admin.dry_run.failed_deliveries import DeliveryTrial, Planning
     from esb.admin.held.dead_letter_commands import Resent
+    from esb.admin.held.failed_deliveries import DeliveryTrial, Planning
     from esb.admin.messages.message_trace import Trace
     from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.monitoring.status import BusStatus
@@ -312,9 +312,9 @@ def _try_deliveries(
 async def _try_stores(
     planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int]:
-    from esb.admin.dry_run.failed_deliveries import read_stored
-    from esb.admin.dry_run.replan import open_watched_replanner
+    from esb.admin.held.failed_deliveries import read_stored
     from esb.config.pseudonyms import build_mask
+    from esb.dry_run.replan import open_watched_replanner
     from esb.engine.store.reader import open_reader
     from esb.engine.store.sqlite.locations import find_stores
 
@@ -332,7 +332,7 @@ async def _try_stores(
 @contextmanager
 def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, Config]]:
     """The configuration that `--through` names, with its plugins, and the running one."""
-    from esb.admin.dry_run.failed_deliveries import Planning
+    from esb.admin.held.failed_deliveries import Planning
     from esb.cli.running_config import open_planned_config, open_running_config
 
     check_through(through)

@@ -10,7 +10,6 @@ from functools import partial
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
 from esb.admin.changes.waiting_update import compare_all, update_all
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.replan import Replanner
 from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.waiting_reasons import halt_json
@@ -19,6 +18,7 @@ from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
 from esb.features.replay.handlers import list_replays, start_replay

@@ -11,14 +11,14 @@ from typing import Any, TypeVar
 
 from esb.admin.access.redactor import Received, masking_redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.failed_deliveries import StoredItem, read_stored, try_stored
-from esb.admin.dry_run.impact import FAILED_STATES
-from esb.admin.dry_run.replan import Replanner, ReplanResult
 from esb.admin.held.dead_letter_commands import MAX_ROWS
+from esb.admin.held.failed_deliveries import StoredItem, read_stored, try_stored
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
 from esb.admin.store.message_queries import HeldQueue
+from esb.dry_run.impact import FAILED_STATES
+from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.row_use import MissedRow
 from esb.errors import MessageError, NotReady, StoreError

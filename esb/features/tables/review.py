@@ -10,11 +10,11 @@ from typing import Final
 from esb.admin.changes.config_plan import DEFAULT_LAST, MAX_SHOWN, count_waiting, describe_impact, impact_json
 from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.impact import Destination, Difference, ImpactComparison, compare_newest
-from esb.admin.dry_run.replan import Replanner
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.store_access import open_read_access
+from esb.dry_run.impact import Destination, Difference, ImpactComparison, compare_newest
+from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, DecodeError, Problem, counted
 from esb.features.tables.aftermath import targets_of

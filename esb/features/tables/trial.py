@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from esb.admin.dry_run.replan import Replanner, open_replanner
+from esb.dry_run.replan import Replanner, open_replanner
 from esb.engine.bus import Bus
 from esb.errors import Problem
 from esb.features.tables.catalog import with_feeding_routes

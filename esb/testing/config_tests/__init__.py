@@ -14,12 +14,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.dry_run.explain import Explanation, example_message, explain
-from esb.admin.dry_run.replan import open_watched_replanner
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.dry_run.explain import Explanation, example_message, explain
+from esb.dry_run.replan import open_watched_replanner
 from esb.engine.staged.store import aggregates
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
 from esb.errors import ConfigError, EsbError

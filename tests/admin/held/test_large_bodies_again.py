@@ -11,8 +11,8 @@ from support.encryption import encrypting
 from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
-from esb.admin.dry_run.impact import impact_on
 from esb.admin.held.dead_letter_commands import edit_held, release_held
+from esb.dry_run.impact import impact_on
 from esb.features.replay.handlers import preview_replay, show_replay, start_replay
 from esb.testing.harness import Harness, open_harness
 

@@ -16,14 +16,14 @@ from esb import Component, Context, Message, hook
 from esb.admin.api.merge_responses import merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import create_control_bus
-from esb.admin.dry_run.explain import example_message, explain
-from esb.admin.dry_run.replan import Replanner
 from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.health import MAX_FORMAT_PROBLEMS, read_readiness
 from esb.admin.monitoring.status import read_status
 from esb.cli.check import check_config
 from esb.cli.status_problems import list_problems
 from esb.config.loader import load
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import Replanner
 from esb.features.page.problems import list_problems as list_page_problems
 from esb.message.config_format import MAX_NOTES, ConfigFormat
 from esb.plugin.registry import load_plugins

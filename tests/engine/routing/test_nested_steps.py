@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from support import held_items
 
-from esb.admin.dry_run.explain import example_message, explain
-from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import check_accounting_now

@@ -9,10 +9,10 @@ from itertools import islice, product
 import pytest
 from support.spelt_orders import READS, ZONE, make_order, spell_order
 
-from esb.admin.dry_run.replan import open_replanner
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.sections.expressions import build_environment
+from esb.dry_run.replan import open_replanner
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import NewBody
 from esb.errors import MessageError

@@ -16,10 +16,10 @@ from support.small_configs import HEAD, lint_messages, registry
 
 from esb import MessageError, Reply
 from esb.admin.access.redactor import Redactor
-from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.dry_run.replan import open_replanner
 from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import stored_messages

@@ -15,10 +15,10 @@ from support.interchanges import PAIR, WRITE, control, group, isa13, ship, shipm
 from support.kills_after_commits import deaths
 
 from esb import Component, Delivery, Incoming, Receipt, hook
-from esb.admin.dry_run.impact import impact_on
 from esb.admin.store import replay
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load, load_with_problems
+from esb.dry_run.impact import impact_on
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries

@@ -12,11 +12,11 @@ from support.hidden_emails import CONFIG, Unwrapping
 
 from esb import Rejected
 from esb.admin.control_bus import create_control_bus
-from esb.admin.dry_run.impact import impact_on
 from esb.admin.messages.message_view import show_message
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.locations import save_last_good
+from esb.dry_run.impact import impact_on
 from esb.engine.staged import part_reader
 from esb.engine.store import unsaved_messages
 from esb.features.replay.handlers import preview_replay

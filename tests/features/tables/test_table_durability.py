@@ -9,8 +9,8 @@ import pytest
 from support.table_bus import CONFIG, PLANTS, open_table_bus
 
 from esb.admin.changes import applying as config_versions
-from esb.admin.dry_run.impact import impact_on
 from esb.config.locations import differs_from_disk
+from esb.dry_run.impact import impact_on
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.tables import changes
 

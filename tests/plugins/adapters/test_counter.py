@@ -8,8 +8,8 @@ import pytest
 from support import held_items
 from support.interchanges import HEAD, ship
 
-from esb.admin.dry_run.impact import impact_on
 from esb.admin.store.dead_letter_queries import Selection
+from esb.dry_run.impact import impact_on
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.counters import numbers
 from esb.testing.harness import Harness, open_harness

@@ -16,9 +16,9 @@ from support.dry_runs import run_command
 
 from esb import MessageError, NotReady, Reply
 from esb.admin.control_bus import create_control_bus
-from esb.admin.dry_run.impact import impact_on
 from esb.config.loader import load
 from esb.config.tools.affected_routes import affected_routes
+from esb.dry_run.impact import impact_on
 from esb.features.canary.control import start_configured
 from esb.features.canary.slot import CanarySlot
 from esb.features.replay.handlers import preview_replay

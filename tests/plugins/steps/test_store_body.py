@@ -9,11 +9,11 @@ import pytest
 from support.message_outcomes import balanced, fate
 
 from esb import Reply
-from esb.admin.dry_run.explain import example_message, explain
-from esb.admin.dry_run.replan import open_replanner
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import open_replanner
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
 

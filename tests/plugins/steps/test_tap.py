@@ -9,9 +9,9 @@ from collections.abc import Mapping
 import pytest
 from support import held_items
 
-from esb.admin.dry_run.failed_deliveries import read_stored, try_stored
-from esb.admin.dry_run.replan import open_replanner
+from esb.admin.held.failed_deliveries import read_stored, try_stored
 from esb.admin.store.dead_letter_queries import Selection
+from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries, read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now

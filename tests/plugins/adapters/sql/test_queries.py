@@ -15,11 +15,11 @@ from support.servers.databases import Server, sqlite_file
 from support.small_configs import HEAD, lint_messages, registry
 from support.waiting import until
 
-from esb.admin.dry_run.explain import example_message, explain
-from esb.admin.dry_run.replan import open_replanner
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

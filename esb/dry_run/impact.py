@@ -14,11 +14,11 @@ from typing import Final, Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.admin.dry_run.replan import Replanner, ReplanResult, open_replanner
-from esb.admin.dry_run.seen_messages import SeenMessages
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, with_secret_variables
+from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
+from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.routing.previews import previewing
 from esb.engine.store.outbox.engine_queries import messages_with_answers, read_newest
 from esb.engine.store.outbox.rows import fingerprint

@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec import Struct, to_builtins
 
-from esb.admin.dry_run.field_findings import join_paths, leaf_paths
 from esb.config.contracts.waivers import Waiver
 from esb.config.lint.contract_shape import Shape, read_shape
 from esb.config.model import Config
+from esb.dry_run.field_findings import join_paths, leaf_paths
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.step_runner import PlanListener

@@ -15,15 +15,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.dry_run.impact import FAILED_STATES
-from esb.admin.dry_run.replan import Replanner, ReplanResult
-from esb.admin.dry_run.seen_messages import SeenMessages
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
 from esb.admin.store.message_queries import last_action_times
 from esb.admin.store.replay import EncodedOutput, Selected
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.dry_run.impact import FAILED_STATES
+from esb.dry_run.replan import Replanner, ReplanResult
+from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.store.outbox.engine_queries import body_sha256, messages_with_answers
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries

@@ -11,12 +11,12 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from esb.admin.dry_run.explain_lines import ExplainLine, ExplainWriter
-from esb.admin.dry_run.field_findings import FieldFindings, builds_body
-from esb.admin.dry_run.replan import Replanner, ReplanResult
 from esb.config.contracts.waivers import Waiver
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
+from esb.dry_run.field_findings import FieldFindings, builds_body
+from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import CASES, PointKey
