@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
@@ -83,6 +83,14 @@ def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs)
     """Returns all results but None: that of the admin API, then in the order of `FEATURES`. Name each argument."""
     results: list[R] = getattr(_load_hooks().hook, spec.__name__)(*args, **kwargs)
     return results
+
+
+async def enter_hook(
+    spec: Callable[[R], AbstractAsyncContextManager[None] | None], argument: R, stack: AsyncExitStack
+) -> None:
+    """Like `call_hook`, and enters the block of each implementation before it calls the next one."""
+    for implementation in reversed(getattr(_load_hooks().hook, spec.__name__).get_hookimpls()):
+        await stack.enter_async_context(implementation.function(argument) or nullcontext())
 
 
 @cache

@@ -16,6 +16,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from functools import partial
 
 from esb.clock import Clock, SystemClock
+from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
@@ -50,7 +51,7 @@ from esb.engine.store.opening import open_store
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
-from esb.hooks import call_hook, esb_open, esb_slots
+from esb.hooks import enter_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -108,62 +109,16 @@ class Bus:
         relay.on_key_request = self.cluster.wake_key_requests
         self.subscriptions.remote_topics = self.cluster.remote_topics
 
-        stage = StageContext(
-            store=store,
-            clock=clock,
-            find_planner=self.planners.planner,
-            is_stopped=self.planners.is_stopped,
-            current_planners=slots.planner_choice.planners,
-            json=services.codec("json", {}),
-            enqueue=relay.enqueue,
-            send_unsaved=self._send_unsaved,
-            wait_for_lanes=relay.wait_for_room,
-            planning_wakeup=asyncio.Event(),
-            aggregation_wakeup=asyncio.Event(),
-            request_wakeup=asyncio.Event(),
-            wrap_stage=slots.wrap_stage,
-            watchdog=self.watchdog,
+        self.staged = StagedWork(
+            self._stage_context(relay), self.pending_replies, self.replies, slots.planner_choice, self.cluster, staged
         )
-        self.staged = StagedWork(stage, self.pending_replies, self.replies, slots.planner_choice, self.cluster, staged)
         relay.on_staged = self.staged.on_staged
-        delivery = LaneContext(
-            store=store,
-            pause_store=membership,
-            outcomes=LocalOutcomes(store),
-            clock=clock,
-            counters=self.counters,
-            pending_replies=self.pending_replies,
-            replies=self.replies,
-            policies=self.policies,
-            keep_answer=slots.keep_answer,
-            keeps_sent=lambda route: keeps_sent(self.config, route),
-            enqueue=relay.enqueue,
-            on_reply=self.staged.request_reply.on_outcome,
-            mask=build_mask(config, secrets=services.secrets),
-            hidden_values=HiddenValues(store, lambda: self.services.mask, self.planners.current),
-            health=services.health,
-            watchdog=self.watchdog,
-            limits=self.cluster.limits,
-            zone=services.zone,
-        )
         self.outbound = Outbound(
-            store, relay, delivery, slots,
+            store, relay, self._lane_context(relay), slots,
             lanes=lanes, cluster=self.cluster, manager=LaneManager(tasks, store), staged=staged,
         )  # fmt: skip
-        ingress = IngressContext(
-            store=store,
-            clock=clock,
-            pending_replies=self.pending_replies,
-            counters=self.counters,
-            wait_planned=self.staged.wait_planned,
-            watchdog=self.watchdog,
-            has_shared_keys=self.cluster.has_shared_keys,
-            forwarding=self.cluster.forwarding,
-            choose_planner=slots.planner_choice.choose_planner,
-            send_unsaved=self._send_unsaved,
-        )
         self.inbound = Inbound(
-            ingress, running, slots=slots,
+            self._ingress_context(), running, slots=slots,
             sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
             tasks=tasks, end_pause=self.pauses.end_route_pause,
         )  # fmt: skip
@@ -171,10 +126,64 @@ class Bus:
 
         store.listeners.on_stored, store.listeners.on_delayed = relay.on_stored, relay.schedule
         store.listeners.on_answer = self.staged.request_reply.wake
-        store.listeners.on_responses = stage.planning_wakeup.set
+        store.listeners.on_responses = self.staged.context.planning_wakeup.set
         store.listeners.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
         store.set_slots(slots.on_settled, slots.prune)
         store.set_senders(Senders(self.replies))
+
+    def _stage_context(self, relay: OutboxRelay) -> StageContext:
+        return StageContext(
+            store=self.store,
+            clock=self.clock,
+            find_planner=self.planners.planner,
+            is_stopped=self.planners.is_stopped,
+            current_planners=self.slots.planner_choice.planners,
+            json=self.services.codec("json", {}),
+            enqueue=relay.enqueue,
+            send_unsaved=self._send_unsaved,
+            wait_for_lanes=relay.wait_for_room,
+            planning_wakeup=asyncio.Event(),
+            aggregation_wakeup=asyncio.Event(),
+            request_wakeup=asyncio.Event(),
+            wrap_stage=self.slots.wrap_stage,
+            watchdog=self.watchdog,
+        )
+
+    def _lane_context(self, relay: OutboxRelay) -> LaneContext:
+        return LaneContext(
+            store=self.store,
+            pause_store=self.cluster.membership,
+            outcomes=LocalOutcomes(self.store),
+            clock=self.clock,
+            counters=self.counters,
+            pending_replies=self.pending_replies,
+            replies=self.replies,
+            policies=self.policies,
+            keep_answer=self.slots.keep_answer,
+            keeps_sent=lambda route: keeps_sent(self.config, route),
+            enqueue=relay.enqueue,
+            on_reply=self.staged.request_reply.on_outcome,
+            mask=build_mask(self.config, secrets=self.services.secrets),
+            hidden_values=HiddenValues(self.store, lambda: self.services.mask, self.planners.current),
+            health=self.services.health,
+            watchdog=self.watchdog,
+            limits=self.cluster.limits,
+            zone=self.services.zone,
+        )
+
+    def _ingress_context(self) -> IngressContext:
+        return IngressContext(
+            store=self.store,
+            clock=self.clock,
+            pending_replies=self.pending_replies,
+            counters=self.counters,
+            wait_planned=self.staged.wait_planned,
+            watchdog=self.watchdog,
+            has_shared_keys=self.cluster.has_shared_keys,
+            forwarding=self.cluster.forwarding,
+            choose_planner=self.slots.planner_choice.choose_planner,
+            send_unsaved=self._send_unsaved,
+        )
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
         """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""
@@ -315,6 +324,8 @@ async def open_bus(
 
     Raises ConfigError before anything has started, and StoreError when the store cannot be opened.
     """
+    if problems := find_missing_features(config):
+        raise ConfigError(problems)
     clock = clock or SystemClock()
     async with AsyncExitStack() as stack:
         stack.enter_context(enforce_egress(config.bus.egress))
@@ -346,15 +357,13 @@ async def open_bus(
         setup = Setup(
             running, store, clock, tasks, planners, slots, workers or SingleWorker(config.data_folder), is_test
         )
-        for block in call_hook(esb_slots, setup=setup):
-            await slot_blocks.enter_async_context(block)
+        await enter_hook(esb_slots, setup, slot_blocks)
         running.config = services.config = slots.add_targets(config)
         limit_backlogs(store, running.config)
         bus = Bus(setup)
         services.gate.count_refusal = bus.counters.refused
         await bus.build(stack)
-        for block in call_hook(esb_open, bus=bus):
-            await stack.enter_async_context(block)
+        await enter_hook(esb_open, bus, stack)
         if before_start is not None:
             before_start(bus)
         stack.enter_context(bus.watchdog.watching())

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from msgspec import Struct
 
 from esb.config.lint.component_files import check_component_files
+from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, targets_to_open
@@ -111,7 +112,7 @@ async def build_config(
     """Builds all parts that are new. Raises ConfigError with everything that is wrong."""
     _check_accepting(bus)
     config = bus.slots.add_targets(config)
-    problems: list[Problem] = find_restart_problems(bus.config, config, moved)
+    problems: list[Problem] = [*find_restart_problems(bus.config, config, moved), *find_missing_features(config)]
     services = bus.services.for_config(config, registry)
     await fetch_secrets(config.secrets)
     try:

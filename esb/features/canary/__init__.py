@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -25,8 +24,7 @@ def esb_slots(setup: Setup) -> None:
 
 
 @hook
-@asynccontextmanager
-async def esb_open(bus: Bus) -> AsyncIterator[None]:
+def esb_open(bus: Bus) -> None:
     from esb.admin.changes.approvals import ChangeState
     from esb.features.canary.control import CanaryTrials, start_configured
     from esb.features.canary.promotion import promote_automatically
@@ -38,7 +36,6 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
         bus.on_start.append(partial(start_configured, bus))
         if bus.cluster.workers.own_folder is None:  # the supervisor promotes in all workers or in none
             bus.background["canary promotion"] = partial(promote_automatically, bus)
-    yield
 
 
 @hook

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,14 +17,12 @@ NEEDS = ("page", "cluster")
 
 
 @hook
-@asynccontextmanager
-async def esb_open(bus: Bus) -> AsyncIterator[None]:
+def esb_open(bus: Bus) -> None:
     if not bus.is_test:
         from esb.admin.control_bus import create_control_bus
         from esb.features.drafts.startup import close_interrupted, import_drafts
 
         bus.on_start += [partial(import_drafts, bus), partial(close_interrupted, create_control_bus(bus))]
-    yield
 
 
 @hook

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,8 +12,7 @@ if TYPE_CHECKING:
 
 
 @hook
-@asynccontextmanager
-async def esb_open(bus: Bus) -> AsyncIterator[None]:
+def esb_open(bus: Bus) -> None:
     from esb.features.sql_lookups.lookup_refresh import refresh_periodically
 
     workers = bus.cluster.workers
@@ -23,4 +20,3 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
         bus.background["lookups from databases"] = partial(
             refresh_periodically, bus, applies=workers.own_folder is None
         )
-    yield

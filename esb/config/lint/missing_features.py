@@ -1,0 +1,31 @@
+"""Refuses settings that would have no effect, because this installation lacks their feature."""
+
+from __future__ import annotations
+
+import os
+
+from esb.config.model import Config
+from esb.config.sections.lookups import read_queries
+from esb.errors import Problem
+from esb.hooks import list_features
+
+
+def find_missing_features(config: Config) -> list[Problem]:
+    """One error for each feature that the configuration uses and that is not loaded."""
+    sources = [source for route in config.routes.values() for source in route.sources]
+    used = {
+        "alerts": config.alerts,
+        "caller_limits": any(source.limit or source.quota or source.version for source in sources),
+        "canary": config.bus.canary,
+        "cluster": config.bus.broker != "embedded",
+        "policy": "policy.toml" not in config.file_texts and os.path.lexists(config.folder / "policy.toml"),
+        "quality": config.defaults.digests,
+        "shadow": any(target.option("compare") for target in config.targets.values()),
+        "sql_lookups": read_queries(config.raw_values),
+        "tracing": config.bus.tracing,
+    }
+    return [
+        Problem("E204", f"the configuration needs esb/features/{name}, which is missing", "install esb again")
+        for name, is_used in used.items()
+        if is_used and name not in list_features()
+    ]
