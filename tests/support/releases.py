@@ -1,12 +1,14 @@
-"""The stores that earlier releases have written, where the archives of `.ci/compat` are present."""
+"""The stores that earlier releases have written, where the archives of `.ci/compat` are present, and their source."""
 
 from __future__ import annotations
 
 import os
+import subprocess
 import tarfile
 import tomllib
 from pathlib import Path
 
+import pytest
 from support.paths import ROOT
 
 from esb.engine.store.sqlite.locations import find_stores
@@ -30,6 +32,16 @@ def unpack_stores(archive: Path, folder: Path) -> list[Path]:
                 (folder / member.name).write_bytes(tar.extractfile(member).read())
     plain = [data for data in folder.glob("baseline/*/var") if not _is_encrypted(data.parent / "routes.toml")]
     return [store for data in plain for store in find_stores(data).values()]
+
+
+def unpack_source(commit: str, folder: Path) -> Path:
+    """Returns a folder for PYTHONPATH with the packages of a commit. Skips the test in a copy without that commit."""
+    done = subprocess.run(["git", "archive", commit, "esb", "plugins"], cwd=ROOT, capture_output=True, check=False)
+    if done.returncode:
+        pytest.skip(f"needs the commit {commit}: {done.stderr.decode().strip()}")
+    subprocess.run(["tar", "x"], cwd=folder, input=done.stdout, check=True)
+    (folder / "plugins").rename(folder / "esb_plugins")
+    return folder
 
 
 def _is_encrypted(routes: Path) -> bool:

@@ -1,0 +1,163 @@
+"""A node of an earlier release works in one group with a node of this one, as during a rolling upgrade."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from support.bus_process import ESB, BusProcess, typed
+from support.http_peer import answer, peer
+from support.releases import unpack_source
+from support.servers.rabbit import Rabbit
+from support.waiting import until
+
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
+
+OLD_COMMIT = "c33cee51"
+OLD_MAIN = """
+import os, esb.cli, esb_plugins
+assert all(module.__file__.startswith(os.environ["PYTHONPATH"]) for module in (esb.cli, esb_plugins))
+esb.cli.main()
+"""
+CONFIG = """
+esb = 1
+[bus]
+name = "{group}"
+drain = "2s"
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+http = "POST {erp}"
+id_header = "Idempotency-Key"
+order_by = "{{body.id}}"
+partitions = 1
+[target.archive]
+file = "{archive}"
+[route.orders]
+from = {{ timer = "orders", cron = "0 0 1 1 *" }}
+do = [{{ read = "json" }}]
+to = ["erp"]
+[route.invoices]
+from = {{ timer = "invoices", cron = "0 0 1 1 *", once = "{{body.id}}" }}
+do = [{{ read = "json" }}]
+to = ["archive"]
+"""
+
+
+@pytest.fixture(scope="module")
+def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack_source(OLD_COMMIT, tmp_path_factory.mktemp("source"))
+
+
+def make_node(folder: Path, config: str, broker: Rabbit, old_source: Path) -> BusProcess:
+    folder.mkdir()
+    (folder / "routes.toml").write_text(config)
+    if folder.name == "new":
+        return BusProcess(folder, [*ESB, "run", "--broker", broker.url], {"ESB_NODE": "new"})
+    env = {"ESB_NODE": "old", "PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": ""}
+    return BusProcess(folder, [sys.executable, "-c", OLD_MAIN, "run", "--broker", broker.url], env)
+
+
+async def command(node: BusProcess, *words: str) -> str:
+    code, output = await typed(node.folder, *words)
+    assert code == 0, output
+    return output
+
+
+async def send(node: BusProcess, route: str, number: int) -> str:
+    (node.folder / "body.json").write_text(json.dumps({"id": number}))
+    return (await command(node, "send", route, "body.json")).split()[0]
+
+
+async def read(node: BusProcess, path: str) -> Any:
+    """The merged response of the group, to which each node has contributed."""
+    status, response = await node.ask(path)
+    assert (status, response.get("absent", [])) == (200, []), response
+    return response
+
+
+async def wait_for_delivery(node: BusProcess, uid: str, state: str) -> Any:
+    async def has_state() -> Any:
+        (journey,) = (await read(node, f"/trace/{uid}"))["journeys"]
+        return next((row for row in journey["deliveries"] if row["state"] == state), None)
+
+    return await until(has_state, f"{uid} is {state}", pause=0.05)
+
+
+async def wait_for_group(node: BusProcess) -> None:
+    async def has_both() -> bool:
+        return [item["state"] for item in (await read(node, "/nodes"))["nodes"]] == ["here", "up"]
+
+    await until(has_both, pause=0.05)
+
+
+async def check_dead_letter(origin: BusProcess, deliverer: BusProcess) -> None:
+    uid = await send(origin, "orders", 3)
+    dead = await wait_for_delivery(origin, uid, "dead")
+    assert "422" in dead["reason"]
+    for node in (origin, deliverer):
+        assert [group["count"] for group in (await read(node, "/held/dead"))["groups"]] == [1]
+    await command(deliverer, "dead", "release", dead["id"])
+    assert (await wait_for_delivery(origin, uid, "delivered"))["node"] == deliverer.folder.name
+
+
+async def check_duplicate(first: BusProcess, second: BusProcess) -> None:
+    await wait_for_delivery(first, await send(first, "invoices", 7), "delivered")
+    await send(second, "invoices", 7)
+
+    async def is_dropped() -> bool:
+        routes = {route["name"]: route for route in (await read(first, "/status"))["routes"]}
+        return routes["invoices"]["states"].get("dropped") == 1
+
+    await until(is_dropped, pause=0.05)
+
+
+async def check_pause(pauser: BusProcess, other: BusProcess) -> None:
+    """The other node is away at first, so that it gets the pause as a notice, and its end as a request."""
+    assert await asyncio.to_thread(other.stop) == 0
+    await command(pauser, "pause", "target", "erp", "--reason", "stocktaking")
+    other.start()
+    await other.ready()
+    with closing(connect_read_only(other.folder / "var" / DATABASE_NAME)) as db:
+        await until(lambda: db.execute("SELECT 1 FROM pause WHERE name = 'erp'").fetchall())
+    uid = await send(other, "orders", 4)
+    assert "stocktaking" in (await wait_for_delivery(other, uid, "due"))["waits"]["why"]
+    await command(pauser, "resume", "target", "erp")
+    await wait_for_delivery(other, uid, "delivered")
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids=lambda names: f"{names[0]} delivers")
+async def test_an_old_and_a_new_node_share_deliveries_keys_pauses_and_requests(
+    broker: Rabbit, old_source: Path, tmp_path: Path, names: tuple[str, str]
+) -> None:
+    """The node that starts first consumes the only partition of the target, and so delivers for the second."""
+    async with peer(*map(answer, (200, 200, 422, 200, 200))) as erp, AsyncExitStack() as stack:
+        archive = tmp_path / "archive"
+        config = CONFIG.format(group=f"g{uuid4().hex[:8]}", erp=erp.url("/"), archive=archive)
+        first, second = nodes = [make_node(tmp_path / name, config, broker, old_source) for name in names]
+        await stack.enter_async_context(first.running())
+        await wait_for_delivery(first, await send(first, "orders", 1), "delivered")
+        await stack.enter_async_context(second.running())
+        for node in nodes:
+            await wait_for_group(node)
+
+        uid = await send(second, "orders", 2)
+        for node in nodes:
+            assert (await wait_for_delivery(node, uid, "delivered"))["node"] == names[0]
+        await check_dead_letter(second, first)
+        await check_duplicate(first, second)
+        await check_pause(first, second)
+
+        assert [json.loads(request.body)["id"] for request in erp.seen] == [1, 2, 3, 3, 4]
+        assert [json.loads(file.read_text()) for file in archive.glob("[!.]*")] == [{"id": 7}]
+        for node in nodes:
+            assert await node.balanced()
+            assert sum(route["accepted"] for route in (await read(node, "/status"))["routes"]) == 6
+            assert "Traceback" not in node.log.read_text()
