@@ -11,23 +11,29 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart, DoctorChecks
+    from esb.config.model import TargetSpec
     from esb.engine.bus import Bus
+    from esb.engine.cluster import Cluster, ClusterContext
+    from esb.engine.delivery.lane_context import LaneSource
+    from esb.engine.delivery.sender import Sender
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
 
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.cluster.owner_targets import add_owner_sender, add_owner_targets
+    from esb.features.cluster.owner_targets import add_owner_targets
 
     setup.slots.add_targets = partial(add_owner_targets, has_deliveries=setup.store.backlog.has_waiting)
-    setup.slots.join_cluster.append(partial(add_owner_sender, setup))
+    setup.slots.join_cluster.append(partial(_add_owner_sender, setup))
     if setup.running.config.bus.broker != "embedded":
         from esb.features.cluster.nodes.group_node import join_group
 
@@ -64,6 +70,20 @@ def esb_cli() -> CliPart:
     from esb.cli.cli_part import CliPart
 
     return CliPart(doctor=_load_checks, other_nodes=_read_other_nodes)
+
+
+def _add_owner_sender(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
+    """The cluster with a sender for the targets that lead to the owners of keys."""
+    from esb.engine.staged.store.key_owners import is_owner_target
+
+    def make_sender(spec: TargetSpec, source: LaneSource) -> Sender | None:
+        if not is_owner_target(spec.name):
+            return None
+        from esb.features.cluster.nodes.key_routing import KeyOwnerSender
+
+        return KeyOwnerSender(setup.store, setup.planners.current, context.staged, source.owns_key)
+
+    return replace(cluster, key_owner_sender=make_sender)
 
 
 def _load_checks() -> DoctorChecks:

@@ -10,12 +10,8 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.sections.stateful import is_stateful
-from esb.engine.cluster import Cluster, ClusterContext
-from esb.engine.delivery.lane_context import LaneSource
-from esb.engine.delivery.sender import Sender
-from esb.engine.slots import Setup
 from esb.engine.staged.store.aggregates import GroupKey
-from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, is_owner_target
+from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX
 from esb.plugin.interfaces import Component, Context
 
 PARTITION_COUNT = 8
@@ -58,16 +54,3 @@ def _owner_target(route: RouteSpec) -> TargetSpec:
         owner=route.owner,
         about=f"to the nodes that have the keys of {route.name}", partitions=PARTITION_COUNT, when_stuck="skip",
     )  # fmt: skip
-
-
-def add_owner_sender(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
-    """The cluster with a sender for these targets."""
-
-    def make_sender(spec: TargetSpec, source: LaneSource) -> Sender | None:
-        if not is_owner_target(spec.name):
-            return None
-        from esb.features.cluster.nodes.key_routing import KeyOwnerSender
-
-        return KeyOwnerSender(setup.store, setup.planners.current, context.staged, source.owns_key)
-
-    return replace(cluster, key_owner_sender=make_sender)
