@@ -86,6 +86,10 @@ async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_ce
         await runner.cleanup()
     found = json.loads(next((tmp_path / "out").glob("[!.]*")).read_text())
     assert (LARGE_LIBRARIES | UNUSED_PARTS) & set(found["modules"]) == set()
+    of_groups = [
+        name for name in found["modules"] if name.startswith(("esb.features.cluster.", "esb.features.workers."))
+    ]
+    assert of_groups == [f"esb.features.cluster.{name}" for name in ("endpoints", "owner_targets", "status")]
     assert found["answers"] == [404, "not trusted"]
 
 

@@ -29,7 +29,6 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
-from esb.features.cluster.nodes.receipts import erase_receipts
 from esb.features.erasure.store import erasure, holds
 from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Sources
@@ -159,6 +158,8 @@ class Erasures:
         """`uids` are messages of other nodes, whose receipts are erased too."""
 
         def change(transaction: Transaction) -> tuple[Plan, Effects]:
+            from esb.features.cluster.nodes.receipts import erase_receipts
+
             plan, effects = erase(transaction)
             effects.sent_records += erase_receipts(transaction, {*uids, *(item.uid for item in plan.erased.values())})
             return plan, effects
