@@ -3,11 +3,12 @@
 import inspect
 from collections.abc import Iterator
 from types import UnionType
-from typing import Any, NotRequired, TypedDict, get_args, get_type_hints, is_typeddict
+from typing import Any, NotRequired, TypedDict, get_args, get_origin, get_type_hints, is_typeddict
 
 import pytest
 
 from esb.admin import request_types
+from esb.admin.api.merge_rules import merge_values
 from esb.admin.changes.config_plan import OrphanedDeliveries, OrphanedJson
 from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, ImpactJson
 from esb.admin.control_bus import ControlBus
@@ -90,3 +91,14 @@ def test_a_response_that_is_converted_from_a_struct_declares_its_fields(
 ) -> None:
     """mypy cannot see through the conversion."""
     assert set(response.__annotations__) == {*struct.__struct_encode_fields__, *added}
+
+
+def test_the_entries_of_several_members_with_one_name_become_one_entry() -> None:
+    """Without the mark `Identity` a route or a target would be listed once for each member."""
+    responses = [item.response for item in list_endpoints() if not item.is_local]
+    lists = {kind for response in responses for kind in types_within(response) if get_origin(kind) is list}
+    named = [
+        kind for kind in lists if {"name", "id"} & set(getattr(get_args(kind)[0], "__annotations__", ())) == {"name"}
+    ]
+    apart = [get_args(kind)[0] for kind in named if len(merge_values([[{"name": "a"}]] * 2, kind)) == 2]
+    assert {kind.__name__ for kind in apart} == {"SourceLag", "LineJson"}, "the lists of these have their own marks"

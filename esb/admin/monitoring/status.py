@@ -122,7 +122,7 @@ class IncidentJson(TypedDict):
 
 
 class NodeStatus(TypedDict):
-    name: str
+    name: Identity[str]
     table: str
     silent: bool
 

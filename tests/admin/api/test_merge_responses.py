@@ -74,3 +74,21 @@ def test_each_node_finds_its_own_place_in_the_next_page() -> None:
     assert question.parse_cursor({"after": after}, "g-3") is None, "it has no more"
     assert question.parse_cursor({}, "g-3") == (0, 0)
     assert merged("/held/{kind}/show", [{"after": None}, {"after": None}])["after"] is None
+
+
+@pytest.mark.parametrize("name", ["first", "last", "at", "phase", "by_key"])
+def test_a_name_that_a_user_chose_does_not_decide_how_counts_are_merged(name: str) -> None:
+    answers = [{"routes": [{"name": "orders", "repaired": {name: count}}]} for count in (2, 3)]
+    assert merged("/status", answers) == {"routes": [{"name": "orders", "repaired": {name: 5}}]}
+
+
+def test_a_member_without_a_canary_does_not_hide_that_of_another() -> None:
+    none, tried = {"state": "none", "next": "esb plan"}, {"state": "tried", "next": "esb canary promote"}
+    assert merged("/canary", [none, tried]) == tried
+    assert merged("/canary", [none, none]) == none
+
+
+def test_a_silent_worker_makes_the_bus_degraded() -> None:
+    ready = MemberResponse("worker 1", 200, {"state": "ready", "problems": []})
+    _, answer = merge_responses(find_endpoint("GET", "/ready"), [ready, SILENT])
+    assert (answer["state"], answer["absent"]) == ("degraded", [AbsentMember("worker 2")])
