@@ -23,6 +23,7 @@ LAYERS = (
     "config",
     "auth",
     "engine",
+    "dry_run",
     "testing",
     "admin",
     "cli",
@@ -194,7 +195,7 @@ def test_a_file_with_hooks_imports_nothing_of_esb_before_a_hook_is_called(name):
 
 
 def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
-    callers = {name for name, tree in CORE.items() if "esb.hooks.call_hook" in dict(imports(tree))}
+    callers = {name for name, tree in CORE.items() if any(item.startswith("esb.hooks.") for item, _ in imports(tree))}
     assert {name for name in callers if name.startswith("esb.engine")} == {"esb.engine.bus", "esb.engine.reload"}
 
 

@@ -20,7 +20,6 @@ def find_missing_features(config: Config) -> list[Problem]:
         "cluster": config.bus.broker != "embedded",
         "policy": "policy.toml" not in config.file_texts and os.path.lexists(config.folder / "policy.toml"),
         "quality": config.defaults.digests,
-        "shadow": any(target.option("compare") for target in config.targets.values()),
         "sql_lookups": read_queries(config.raw_values),
         "tracing": config.bus.tracing,
     }

@@ -2,5 +2,5 @@
 
 Begin with `planner.py`, which plans one message. `compiled_route.py` compiles a route for it, `step_runner.py` runs the
 steps, and `recipient_list.py` makes the deliveries. `engine/staged/` continues messages after the commit;
-`admin/dry_run/` plans them without effects, for `esb explain` and `esb plan`.
+`esb/dry_run/` plans them without effects, for `esb explain` and `esb plan`.
 """
