@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from esb.config.maps.compiler import MapCompiler
+from esb.config.maps.mapping import CompiledMap
 from esb.config.sections.maps import read_map
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
-from esb.engine.routing.map_compiler import MapCompiler
-from esb.engine.routing.mapping import CompiledMap
 from esb.expressions import Environment
 
 

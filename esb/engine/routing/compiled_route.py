@@ -12,6 +12,7 @@ from typing import Any, Literal, Protocol
 from msgspec import Struct
 
 from esb.config.lint.step_reads import reads_of_step
+from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.model import (
     CaseSpec,
     ComponentSpec,
@@ -28,7 +29,6 @@ from esb.config.sections.part_keys import part_keys, part_once
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.engine.routing.content_router import Router
-from esb.engine.routing.map_attributes import with_attribute_defaults
 from esb.engine.staged.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram

@@ -19,6 +19,9 @@ from esb.clock import Clock, VirtualClock
 from esb.config.contracts import Contract, ContractFolder
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.map_fields import Each
+from esb.config.maps.compiler import MapCompiler
+from esb.config.maps.mapping import CompiledMap, MappedList
+from esb.config.maps.text_template import TextTemplate
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
@@ -26,12 +29,9 @@ from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
 from esb.config.tables.rule_finder import RuleFinder
-from esb.engine.routing.map_compiler import MapCompiler
-from esb.engine.routing.mapping import CompiledMap, MappedList
 from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.previews import IS_PREVIEW
 from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
-from esb.engine.routing.text_template import TextTemplate
 from esb.engine.store import claim_check
 from esb.errors import MessageError, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram

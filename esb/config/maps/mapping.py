@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.engine.routing.map_scopes import NamedScope, each_use, item_scopes, program_in, value_origin
+from esb.config.maps.scopes import NamedScope, each_use, item_scopes, program_in, value_origin
 from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Optional, Program
 from esb.expressions.codegen import ExpressionCompiler

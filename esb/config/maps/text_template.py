@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 
 from esb.config.map_fields import item_variables
-from esb.engine.routing.map_scopes import item_scopes, program_in
+from esb.config.maps.scopes import item_scopes, program_in
 from esb.errors import ExpressionError, MessageError, OptionError
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, ReadCollector, Variables

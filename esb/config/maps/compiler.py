@@ -8,7 +8,7 @@ from functools import cache, partial
 from msgspec.structs import replace
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, item_variables
-from esb.engine.routing.mapping import CompiledMap, Field, InnerMap, MappedList
+from esb.config.maps.mapping import CompiledMap, Field, InnerMap, MappedList
 from esb.errors import OptionError
 from esb.expressions import Environment
 from esb.expressions.repetition_codegen import item_origin
