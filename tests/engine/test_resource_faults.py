@@ -57,9 +57,15 @@ async def status_becomes(port: int, wanted: int, body: bytes, seconds: float = 6
     await until(is_answered_so, f"status {wanted}", seconds=seconds, pause=0.05)
 
 
-@pytest.mark.parametrize("carried", ["embedded", "over RabbitMQ"])
-async def test_a_full_disk_refuses_and_resumes_by_itself(carried: str, broker: Rabbit, tmp_path: Path) -> None:
-    url = "embedded" if carried == "embedded" else f"amqp://127.0.0.1:{broker.port}/"
+async def test_a_full_disk_refuses_and_resumes_by_itself(tmp_path: Path) -> None:
+    await check_full_disk(tmp_path, "embedded")
+
+
+async def test_a_full_disk_of_a_node_refuses_and_resumes_by_itself(broker: Rabbit, tmp_path: Path) -> None:
+    await check_full_disk(tmp_path, f"amqp://127.0.0.1:{broker.port}/")
+
+
+async def check_full_disk(tmp_path: Path, url: str) -> None:
     with small_disk(tmp_path / "disk", "110m"):
         port = make(tmp_path, bus=f'data = "disk/var"\nbroker = "{url}"')
         running_bus = Small(tmp_path)

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from support import held_items
 
 from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
-from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.features.cluster.route_groups import group_routes
-from esb.plugin.registry import load_plugins
-from esb.testing.harness import Harness, open_harness, write_config
+from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
 esb = 1
@@ -170,9 +166,3 @@ async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: 
         await drop(bus, rows(before, "many"))
         await drop(bus, today)
         assert (len(sent(bus)), await parked(bus)) == (7, [])
-
-
-@pytest.mark.parametrize(("source", "has_owner"), [('file = "drop"', True), ('http = "POST /orders"', False)])
-def test_one_worker_splits_all_files_of_a_route(tmp_path: Path, source: str, has_owner: bool) -> None:
-    config = load(write_config(tmp_path, CONFIG.replace('memory = "orders"', source), {}), load_plugins())
-    assert ("orders" in group_routes(config)) == has_owner

@@ -14,7 +14,6 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import HeldQueue
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.features.cluster.route_groups import group_routes
 from esb.testing.harness import Harness, open_harness
 
 ACTION = OperatorAction(what="test")
@@ -171,11 +170,6 @@ async def test_only_new_rows_are_gathered() -> None:
         await drop(bus, CORRECTED)
         await drop(bus, CORRECTED + "4,1\n")
         assert [len(json.loads(body)) for body in bus.targets["erp"].bodies] == [3, 1]
-
-
-async def test_one_worker_gets_all_files_of_a_route_with_once_for_rows() -> None:
-    async with open_harness(config(ONCE)) as bus:
-        assert "orders" in group_routes(bus.bus.config)
 
 
 @pytest.mark.parametrize("route", ["", ONCE], ids=["no key", "once"])

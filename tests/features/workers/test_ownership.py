@@ -16,6 +16,7 @@ from esb.features.workers.ownership import Ownership, source_message_owner
 from esb.features.workers.supervisor import NO_NODE, worker_config
 from esb.features.workers.worker_group import SourceShare, WorkerGroup
 from esb.plugin.interfaces import Incoming
+from esb.plugin.registry import load_plugins
 
 HEAD = """
 esb = 1
@@ -271,3 +272,22 @@ def test_a_called_route_with_state_is_one_group_with_its_callers_r27(tmp_path: P
         )
     )
     assert set(found) == {"orders", "number"}
+
+
+SPLITTING = """
+[route.orders]
+from = {{ {source} }}
+do = [{{ read = "csv" }}, {{ split = "rows" }}, {{ write = "json" }}]
+to = ["plain"]
+"""
+
+
+@pytest.mark.parametrize(("source", "has_owner"), [('file = "drop"', True), ('http = "POST /orders"', False)])
+def test_one_worker_splits_all_files_of_a_route(tmp_path: Path, source: str, has_owner: bool) -> None:
+    config = load(written(tmp_path, HEAD + SPLITTING.format(source=source)), load_plugins())
+    assert ("orders" in group_routes(config)) == has_owner
+
+
+def test_one_worker_gets_all_files_of_a_route_with_once_for_rows(tmp_path: Path) -> None:
+    text = HEAD + SPLITTING.format(source='memory = "orders"') + 'once = "{body.id}"'
+    assert "orders" in group_routes(load(written(tmp_path, text), load_plugins()))
