@@ -31,9 +31,9 @@ from support.faulty_bus import (
     taken,
     under_load,
 )
+from support.full_disk import Small, check_full_disk, fill, status_becomes
 from support.ports import free_port
-from support.servers.rabbit import Rabbit
-from support.waiting import measure_for, pace, prolong_fault, until
+from support.waiting import measure_for, prolong_fault, until
 
 pytestmark = pytest.mark.slow
 
@@ -48,57 +48,8 @@ to = ["peer"]
 """
 
 
-async def status_becomes(port: int, wanted: int, body: bytes, seconds: float = 60.0) -> None:
-    """Sends until it is answered so."""
-
-    async def is_answered_so() -> bool:
-        return await post(port, body) == wanted
-
-    await until(is_answered_so, f"status {wanted}", seconds=seconds, pause=0.05)
-
-
 async def test_a_full_disk_refuses_and_resumes_by_itself(tmp_path: Path) -> None:
     await check_full_disk(tmp_path, "embedded")
-
-
-async def test_a_full_disk_of_a_node_refuses_and_resumes_by_itself(broker: Rabbit, tmp_path: Path) -> None:
-    await check_full_disk(tmp_path, f"amqp://127.0.0.1:{broker.port}/")
-
-
-async def check_full_disk(tmp_path: Path, url: str) -> None:
-    with small_disk(tmp_path / "disk", "110m"):
-        port = make(tmp_path, bus=f'data = "disk/var"\nbroker = "{url}"')
-        running_bus = Small(tmp_path)
-        async with running(running_bus, port):
-            acknowledged = {f"before-{number}".encode() for number in range(5)}
-            for body in acknowledged:
-                assert await post(port, body) == 202
-            ballast = tmp_path / "disk" / "ballast"
-            fill(ballast)
-            statuses = set()
-            for number in range(14):
-                body = f"full-{number}".encode() * 200
-                status = await post(port, body)
-                statuses.add(status)
-                if status == 202:
-                    acknowledged.add(body)
-                await pace(0.05)
-            assert statuses <= {202, 503, 507}
-            assert statuses & {503, 507}, "a full disk is told to the sender"
-            code, _ = await running_bus.ask("/health")
-            assert code == 200, "and the bus lives"
-            ballast.unlink()
-            await status_becomes(port, 202, b"after")
-            await drained(running_bus)
-            assert await running_bus.balanced()
-            assert acknowledged | {b"after"} <= set(taken(tmp_path))
-            assert running_bus.stop() == 0
-
-
-def fill(ballast: Path) -> None:
-    with ballast.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space left"):
-        while True:
-            file.write(bytes(65_536))
 
 
 async def _admin_answers(running_bus: BusProcess) -> bool:
@@ -131,14 +82,6 @@ async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Pat
         ended = await asyncio.to_thread(subprocess.run, [*ESB, "run"], cwd=tmp_path, capture_output=True, timeout=60)
         assert b"S520" in ended.stderr
         assert b"Traceback" not in ended.stderr
-
-
-class Small(BusProcess):
-    """A bus whose store lies on the small disk."""
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        (folder / "var").symlink_to(folder / "disk" / "var")
 
 
 @pytest.mark.strace
