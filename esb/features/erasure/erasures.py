@@ -156,10 +156,9 @@ class Erasures:
 
     async def _run(self, erase: Callable[[Transaction], tuple[Plan, Effects]], uids: Collection[str] = ()) -> Outcome:
         """`uids` are messages of other nodes, whose receipts are erased too."""
+        from esb.features.cluster.nodes.receipts import erase_receipts
 
         def change(transaction: Transaction) -> tuple[Plan, Effects]:
-            from esb.features.cluster.nodes.receipts import erase_receipts
-
             plan, effects = erase(transaction)
             effects.sent_records += erase_receipts(transaction, {*uids, *(item.uid for item in plan.erased.values())})
             return plan, effects
