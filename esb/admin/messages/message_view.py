@@ -180,7 +180,7 @@ async def describe_message(
     halts = await control.backlog.read_halts()
     body = await control.access.read_shown(journey.body, journey.body_file, cut, redactor.searched_bytes)
     redactor = await redactor.with_stored(control.access, journey, body)
-    sent = await control.query(sent_records.read_records, journey.message.row)
+    sent = await control.query(sent_records.read_sent_records, journey.message.row)
     response: MessageDetails = {
         **message_json(journey.message, redactor),
         "caller": journey.caller,

@@ -126,7 +126,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     """The routes of the configuration."""
     config, bus, totals = control.config, control.bus, stored.routes
     recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
-    repaired = await control.query(repairs.read_counts)
+    repaired = await control.query(repairs.read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
     return [

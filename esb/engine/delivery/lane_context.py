@@ -96,10 +96,7 @@ KeepAnswer = Callable[[StoredDelivery, str, Receipt | None, str], ShadowAnswer |
 
 
 class LaneContext(Struct, frozen=True, kw_only=True):
-    """`enqueue` passes on deliveries that became due; `on_reply` continues messages that wait for the outcome of a
-    request; `replies` are the reply settings of routes whose senders wait; `policies` are the retry policies of routes
-    that have their own; `health` reports the state of a component; `zone` is the time zone of opening hours;
-    `keeps_sent` returns whether a route stores the records of its requests."""
+    """The dependencies of a lane."""
 
     store: Store
     pause_store: PauseStore
@@ -108,17 +105,24 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     counters: DeliveryCounters
     pending_replies: PendingReplies
     replies: Mapping[str, ReplySpec]
+    """The reply settings of routes whose senders wait."""
     policies: Mapping[str, RetryPolicy]
+    """The retry policies of routes that have their own."""
     enqueue: Callable[[Any], None]
+    """Passes on deliveries that became due."""
     on_reply: Callable[[StoredDelivery], None]
+    """Continues messages that wait for the outcome of a request."""
     mask: Mask
     hidden_values: HiddenValues
     health: Callable[[str, str, str], None]
+    """Reports the state of a component."""
     watchdog: Watchdog
     limits: TargetLimits
     keep_answer: KeepAnswer
     keeps_sent: Callable[[str], bool]
+    """Returns whether a route stores the records of its requests."""
     zone: tzinfo = UTC
+    """The time zone of opening hours."""
 
 
 def replies_of(config: Config) -> dict[str, ReplySpec]:

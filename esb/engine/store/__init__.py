@@ -1,6 +1,6 @@
 """The store: keeps every accepted message and every delivery until its outcome, in SQLite.
 
-Begin with `store.py`: the methods that the other packages call. `writer.py` commits them in groups, `outbox/` holds the
-transactions, `operator/` the queries and actions of operators, `sqlite/` files and connections. Only this package uses
-aiosqlite.
+Begin with `store.py`, which lists its parts. `writer.py` commits in groups, `outbox/` holds the transactions, `sqlite/`
+files and connections. A query is a function of a connection, given to `Store.read` or `Store.query`; those of operators
+are in `esb/admin/store/`. Only this package uses aiosqlite.
 """

@@ -21,7 +21,6 @@ from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.migrations import last_row_numbers
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
-from esb.engine.store.sqlite.purge import purge_database
 from esb.engine.store.startup import save_clock
 from esb.engine.store.writer import Writer
 from esb.errors import EsbError
@@ -87,11 +86,6 @@ class StoreMaintenance:
         await self._remove_orphaned_bodies()
         await self._write(save_clock)
         return pruned
-
-    async def purge(self) -> None:
-        """Removes all deleted bytes from the files of the database. Nothing else is written meanwhile. Raises
-        StoreError."""
-        await self._run_outside(partial(purge_database, folder=self._folder))
 
     async def check_space(self) -> None:
         """Raises EsbError while the space of the store is too small for the configured retention times."""

@@ -84,11 +84,9 @@ async def open_store(
         backlog = Backlog(limits or BacklogLimits())
         backlog.reset(start.waiting)
         writer = Writer(connection, clock, space, start.node)
-        parts = StoreParts(folder, clock, writer, readers, backlog, space)
-        parts.numbers, parts.cipher = connection.numbers, cipher
-        parts.inflight = journal
-        parts.bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
-        parts.bodies.delete_unreferenced(files)
+        bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
+        bodies.delete_unreferenced(files)
+        parts = StoreParts(folder, clock, writer, readers, backlog, space, connection.numbers, bodies, cipher, journal)
         store = Store(parts, start)
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))
         if start.check_later:

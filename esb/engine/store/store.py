@@ -9,6 +9,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock
@@ -52,35 +53,19 @@ ROWS_PER_CHUNK = 5000
 _is_unsaved = attrgetter("delivery.is_unsaved")
 
 
-class StoreParts:
+class StoreParts(Struct, frozen=True):
     """The parts of a store, as `open_store` puts them together."""
 
-    __slots__ = (
-        "backlog",
-        "bodies",
-        "cipher",
-        "clock",
-        "folder",
-        "inflight",
-        "numbers",
-        "readers",
-        "space",
-        "writer",
-    )
-
-    def __init__(
-        self, folder: Path, clock: Clock, writer: Writer, readers: Readers, backlog: Backlog, space: DiskReserve
-    ) -> None:
-        self.folder = folder
-        self.clock = clock
-        self.writer = writer
-        self.readers = readers
-        self.backlog = backlog
-        self.space = space
-        self.numbers: RowNumbers
-        self.bodies: BodyFiles
-        self.cipher: Cipher
-        self.inflight: InflightJournal
+    folder: Path
+    clock: Clock
+    writer: Writer
+    readers: Readers
+    backlog: Backlog
+    space: DiskReserve
+    numbers: RowNumbers
+    bodies: BodyFiles
+    cipher: Cipher
+    inflight: InflightJournal
 
 
 class Listeners:

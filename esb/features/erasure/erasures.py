@@ -27,6 +27,7 @@ from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.purge import purge_database
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
 from esb.features.erasure.store import erasure, holds
@@ -187,7 +188,7 @@ class Erasures:
         """Returns the reason why the erased bytes may still be in the database's files; "" when they are gone."""
         self._finish_at = self._store.clock.now() + FINISH_INTERVAL_S
         try:
-            await self._store.maintenance.purge()
+            await self._store.writer.run_outside_transaction(partial(purge_database, folder=self._store.folder))
             await self._store.write(erasure.mark_purged)
         except StoreError as error:
             return str(error)

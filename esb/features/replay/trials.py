@@ -73,7 +73,8 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
         return 0
     routes = [selection.route] if selection.routes is None else selection.routes
     return sum(
-        unsaved_counts.read_count(db, name, selection.target, selection.since, selection.until) for name in routes
+        unsaved_counts.read_unsaved_count(db, name, selection.target, selection.since, selection.until)
+        for name in routes
     )
 
 

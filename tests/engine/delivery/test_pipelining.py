@@ -197,7 +197,7 @@ async def test_an_attempt_against_a_blocked_broker_records_its_headers(
 
         await until(all_tried)
         for (message,) in await select(bus, "SELECT message FROM delivery"):
-            (sent,) = (await bus.store.query(sent_records.read_records, message)).values()
+            (sent,) = (await bus.store.query(sent_records.read_sent_records, message)).values()
             assert sent.record.headers == {"content_type": "application/json", "plant": "north", "esb-hops": "1"}
             assert sent.record.address.endswith('routing key "rows"')
 

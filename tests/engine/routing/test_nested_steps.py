@@ -190,7 +190,7 @@ async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
         assert ("breaks contract order@1: body.country: " in reason) == (got is None)
         kept = await bus.bus.store.query(lambda db: db.execute("SELECT trace FROM message").fetchone()[0])
         assert (b"repaired: " in kept) == bool(mended)
-        counts = await bus.bus.store.query(repairs.read_counts)
+        counts = await bus.bus.store.query(repairs.read_repair_counts)
         assert counts == ({"r": dict.fromkeys(mended, 1)} if mended else {})
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 

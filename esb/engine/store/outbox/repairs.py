@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from esb.engine.store.outbox.accounting import AccountingEntries, hour_of
 
-BOOK = "repaired"
+REPAIRS_BOOK = "repaired"
 _MARK = b": repaired: "
-_COUNTS = f"SELECT name, entry, sum(n) FROM account WHERE book = '{BOOK}' GROUP BY 1, 2 ORDER BY 1, 2"
+_REPAIR_COUNTS = f"SELECT name, entry, sum(n) FROM account WHERE book = '{REPAIRS_BOOK}' GROUP BY 1, 2 ORDER BY 1, 2"
 
 
 class _Notes(Struct):
@@ -33,7 +33,7 @@ def count_repairs(
         step, _, rest = note.partition(": ")
         field, found, _ = rest.partition(_MARK.decode())
         if found and step == "repair":
-            entries.add((BOOK, route, hour_of(at), field))
+            entries.add((REPAIRS_BOOK, route, hour_of(at), field))
 
 
 def has_repairs(traces: Iterable[bytes | None]) -> bool:
@@ -41,9 +41,9 @@ def has_repairs(traces: Iterable[bytes | None]) -> bool:
     return _MARK in b"".join(filter(None, traces))
 
 
-def read_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
+def read_repair_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
     """How often each field was repaired, by route."""
     found: dict[str, dict[str, int]] = {}
-    for route, field, n in db.execute(_COUNTS):
+    for route, field, n in db.execute(_REPAIR_COUNTS):
         found.setdefault(route, {})[field] = n
     return found

@@ -14,8 +14,8 @@ from esb.engine.store.records import SentRecord, Settlement
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 
 _SAVE = BulkInsert("sent (delivery, route, delivered_at, body, record)")
-_READ = """SELECT s.delivery, s.record, s.body FROM delivery d JOIN sent s ON s.delivery = d.id WHERE d.message = ?"""
-_decode = msgspec.msgpack.Decoder(SentRecord).decode
+_SENT = "SELECT s.delivery, s.record, s.body FROM delivery d JOIN sent s ON s.delivery = d.id WHERE d.message = ?"
+_decode_sent = msgspec.msgpack.Decoder(SentRecord).decode
 
 
 class StoredSent(Struct, frozen=True):
@@ -37,6 +37,6 @@ def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> No
     _SAVE.insert(transaction.db, rows)
 
 
-def read_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:
+def read_sent_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:
     """The records of a message's deliveries, by their rows."""
-    return {row: StoredSent(_decode(record), body) for row, record, body in db.execute(_READ, (message,))}
+    return {row: StoredSent(_decode_sent(record), body) for row, record, body in db.execute(_SENT, (message,))}

@@ -11,10 +11,11 @@ from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, ho
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage
 
-BOOK = "not kept"
+UNSAVED_BOOK = "not kept"
 """Beside the accounting: their deliveries by route and target."""
-_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{BOOK}' AND name = coalesce(?, name)
-AND entry = coalesce(?, entry) AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
+_UNSAVED_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{UNSAVED_BOOK}'
+AND name = coalesce(?, name) AND entry = coalesce(?, entry)
+AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
 
 
 def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
@@ -26,17 +27,17 @@ def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> N
     for target, count in Counter([item.target for new in messages for item in new.deliveries]).items():
         for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
             entries.add_delivery(target, at, entry, count)
-        entries.add((BOOK, route, hour_of(at), target), count)
+        entries.add((UNSAVED_BOOK, route, hour_of(at), target), count)
     traces = [new.trace for new in messages]
     if repairs.has_repairs(traces):
         for trace in traces:
             repairs.count_repairs(entries, route, at, trace)
 
 
-def read_count(
+def read_unsaved_count(
     db: sqlite3.Connection, route: str | None, target: str | None, since: float | None, until: float | None
 ) -> int:
     """The deliveries that were not kept, of the whole hours in which a period lies. None selects all."""
     hours = [None if at is None else hour_of(at) for at in (since, until)]
-    count: int = db.execute(_COUNT, (route, target, *hours)).fetchone()[0]
+    count: int = db.execute(_UNSAVED_COUNT, (route, target, *hours)).fetchone()[0]
     return count
