@@ -23,7 +23,6 @@ from support.waiting import until
 
 from esb.admin.store import message_queries
 from esb.engine.bus import Bus
-from esb.engine.ingress import acceptor as send_first
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.store import unsaved_messages
 from esb.engine.store.outbox.accounting import check_accounting_now
@@ -260,7 +259,7 @@ async def test_messages_that_are_sent_first_outlive_a_cut_before_their_acknowled
     broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(unsaved_messages, "SEND_FIRST_S", 60.0)
-    monkeypatch.setattr(send_first, "SAMPLE_S", math.inf)
+    monkeypatch.setattr("esb.engine.ingress.acceptor.SAMPLE_S", math.inf)
     await publish(broker, queue)
     proxy = Proxy(broker.port)
     async with proxy.serving():
