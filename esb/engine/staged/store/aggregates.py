@@ -290,6 +290,7 @@ def has_passed_parts(db: sqlite3.Connection, whole: int) -> bool:
 
 def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, Cause, list[LostPart]]:
     """Why a split message ended early ("" when it did not), and its parts that ended on their way."""
+    error_cause: Cause
     error, error_cause = db.execute("SELECT reason, cause FROM message WHERE id = ?", (whole,)).fetchone() or ("", "")
     found = [
         LostPart(part, part_line(trace), state, why, cause)

@@ -24,7 +24,7 @@ from esb.engine.store.records import MessageStatus, OpenMessage, SenderStatus, S
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns, select_rows, select_value
-from esb.engine.store.stages import StageKind, is_at_step
+from esb.engine.store.stages import Stage, StageKind, is_at_step
 from esb.plugin.remote_steps import Answer
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
@@ -37,6 +37,7 @@ _PLANNED = f"""SELECT {_TO_PLAN} FROM message m LEFT JOIN body b ON b.id = coale
 LEFT JOIN message p ON p.id = m.parent"""
 _OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key'
 AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""
+_STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
@@ -101,8 +102,7 @@ def read_staged(
     db: sqlite3.Connection, kind: StageKind, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> list[OpenMessage]:
     """Messages that wait before a step of this kind, in order."""
-    query = f"{_PLANNED} WHERE m.stage <> '' AND {is_at_step('m.stage', kind)} AND m.id > ? ORDER BY m.id LIMIT ?"
-    return _open_messages(db, db.execute(query, (after, limit)).fetchall(), file)
+    return _open_messages(db, db.execute(_STAGED, (str(Stage(kind, "*")), after, limit)).fetchall(), file)
 
 
 def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
