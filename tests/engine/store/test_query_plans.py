@@ -71,7 +71,7 @@ QUERIES: dict[str, str] = {
 
 
 async def plan(store: Store, query: str) -> list[str]:
-    given: Any = defaultdict(lambda: None) if ":" in query.replace("'", "") else (None,) * query.count("?")
+    given: Any = (None,) * query.count("?") or defaultdict(lambda: None)
     rows = await store.query(lambda db: db.execute(f"EXPLAIN QUERY PLAN {query}", given).fetchall())
     return [row[3] for row in rows]
 

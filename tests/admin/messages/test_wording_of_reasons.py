@@ -3,61 +3,14 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from support import held_items
 from support.own_sentences import REASONS
+from support.reason_bus import ROWS, SPLIT, cases, config, send
 
 from esb import Delivery, Rejected
-from esb.admin.control_bus import create_control_bus
-from esb.admin.messages.message_view import show_message
 from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
-from esb.features.replay.send_again import send_message_again
-from esb.features.replay.trials import list_repeatable
-from esb.testing.harness import Harness, open_harness
-
-ROWS = [{"id": number, "why": number} for number in range(len(REASONS))]
-SPLIT = '{ split = "body" },'
-
-
-def config(route: str, steps: str = "", target: str = "") -> str:
-    return f"""
-esb = 1
-[defaults]
-owner = "tests@example.org"
-[target.erp]
-memory = "erp"
-{target}
-[route.orders]
-from = {{ memory = "orders" }}
-do = [{{ read = "json" }}, {steps} {{ write = "json" }}]
-{route}
-"""
-
-
-def cases(outcome: str) -> str:
-    """Cases that end a message with the reason whose number it has."""
-    ends = "".join(f"{{ when = 'body.why == {at}', {outcome} = {json.dumps(why)} }}," for at, why in enumerate(REASONS))
-    return f'cases = [{ends} {{ otherwise = true, to = ["erp"] }}]'
-
-
-async def send(bus: Harness, *bodies: Any) -> list[str]:
-    uids = [(await bus.send("orders", json.dumps(body))).id for body in bodies]
-    await bus.advance(1)
-    return uids
-
-
-async def test_a_dropped_message_can_be_sent_again() -> None:
-    async with open_harness(config(cases("drop"))) as bus:
-        uids = await send(bus, *ROWS)
-        await bus.apply_config(config('to = ["erp"]'))
-        control = create_control_bus(bus.bus)
-        for uid, reason in zip(uids, REASONS, strict=True):
-            message = await show_message(control, {"id": uid})
-            assert (message["reason"], list_repeatable(message)) == (reason, {uid: ""})
-            await send_message_again(control, {"id": uid, "reason": "the rule is removed"})
-        await bus.settled()
-        assert len(bus.targets["erp"].bodies) == len(REASONS)
+from esb.testing.harness import open_harness
 
 
 async def test_a_dropped_part_leaves_its_key_to_the_corrected_part() -> None:

@@ -1,0 +1,115 @@
+"""No fact is read from a sentence: nothing searches a reason, an error text or a text of the journal.
+
+A decision reads a cause (`esb/message/causes.py`), a code or a field. The exceptions are listed here by function.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+NAMES = r"(?:\w+_)?(?:reason|why|note|error|exc|problem|title|object|what|do)"
+TEXT = re.compile(
+    rf"""(?:str\(|describe\()?(?:(?:.*[.'])?{NAMES}|(?:error|problem)\.message|.*\['message)['\])]*"""
+    r"(?: or '')?(?:\.(?:lower|casefold|strip)\(\)|\[:\w+\])*"
+)
+"""An expression whose value is such a text, by its name."""
+METHODS = ("startswith", "endswith", "partition", "rpartition", "split", "rsplit", "find", "index")
+PATTERN_CALLS = ("match", "fullmatch", "search", "findall", "finditer")
+COLUMN = r"(?:\{opened\(\W+)?(?:\w\.)?\b(?:reason|error|note|why|object)\b(?:\W+\)\})?"
+IN_SQL = re.compile(rf"{COLUMN} (?:NOT )?(?:LIKE|GLOB)|(?:instr|substr)\((?:lower\()?{COLUMN}")
+IN_TEMPLATE = re.compile(rf"""\b{NAMES}\.(?:{"|".join(METHODS)})\(|["'] (?:not )?in [\w.]*\b{NAMES}\b(?!\.)""")
+
+EXCEPTIONS = {
+    "a person searches for these words": "_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON _score",
+    "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
+        Postgresql._errors FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
+        Mailbox.open Mailbox._log_in""",
+    "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
+        _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason""",
+    "the same words are not shown twice": """_is_repeated _halt_line list_other_titles list_problems format_rejected
+        Scanner._decode message.html""",
+    "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """past_pauses _MENDED erase_from_journal
+        audit.html merge_findings format_syslog failed_reply_for count_repairs""",
+    "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",
+    "the editor opens at the row and the cell that the error names": "find_bad_row _find_column",
+    "a check of plugins, or their documentation": "_check_example _names_with_reason",
+    "no words are read": "_of_problems _parse_reply_text move_keys_to_split is_simple_delivered _encoding_error",
+}
+
+
+def is_text(node: ast.expr) -> bool:
+    return not isinstance(node, ast.Tuple) and TEXT.fullmatch(ast.unparse(node)) is not None
+
+
+def reads_text(node: ast.AST) -> bool:
+    match node:
+        case ast.Call(ast.Attribute(_, "split" | "partition"), [] | [ast.Constant("\n")]):
+            return False
+        case ast.Call(ast.Attribute(value, method), arguments):
+            return is_text(value) if method in METHODS else method in PATTERN_CALLS and any(map(is_text, arguments))
+        case ast.Compare(_, [ast.In() | ast.NotIn()], [value]):
+            return is_text(value)
+        case ast.Compare(value, [ast.Eq() | ast.NotEq()], [ast.Constant(str(words))]):
+            return " " in words and is_text(value)
+        case ast.JoinedStr() | ast.Constant(str()):
+            text = ast.unparse(node) if isinstance(node, ast.JoinedStr) else str(node.value)
+            return any(word in text for word in ("LIKE", "GLOB", "str(")) and IN_SQL.search(text) is not None
+    return False
+
+
+def find_readers(statements: list[ast.stmt], prefix: str = "") -> Iterator[str]:
+    """The functions, methods and constants that search such a text."""
+    for item in statements:
+        if isinstance(item, ast.ClassDef):
+            yield from find_readers(item.body, f"{item.name}.")
+        elif any(map(reads_text, ast.walk(item))):
+            is_function = isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef)
+            yield prefix + (item.name if is_function else re.split(r"\W", ast.unparse(item))[0])
+
+
+def sources(pattern: str) -> Iterator[tuple[Path, str]]:
+    for folder in ("esb", "plugins"):
+        yield from ((file.relative_to(ROOT), file.read_text()) for file in (ROOT / folder).rglob(pattern))
+
+
+@pytest.mark.slow
+def test_only_the_listed_places_search_such_a_text() -> None:
+    found = [(name, file) for file, text in sources("*.py") for name in find_readers(ast.parse(text).body)]
+    found += [(file.name, file) for file, text in sources("*.html") if IN_TEMPLATE.search(text)]
+    found += [(file.name, file) for file, text in sources("*.sql") if IN_SQL.search(text)]
+    allowed = " ".join(EXCEPTIONS.values()).split()
+    assert [f"{file}: {name}" for name, file in found if name not in allowed] == []
+    assert sorted(name for name, _ in found) == sorted(allowed)
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        'letter.reason.startswith("poison")',
+        're.search("^discarded|duplicate", message["reason"])',
+        '"duplicate" in row.reason.lower()',
+        'reason == "no case is true"',
+        'what.partition(", was ")',
+        'str(answer.get("title")).startswith(UNKNOWN)',
+        """f"AND {opened('m.reason')} NOT GLOB 'duplicate*'" """,
+        '"ON d.hash = substr(a.object, 6)"',
+    ],
+)
+def test_a_read_of_a_text_is_found(code: str) -> None:
+    assert list(find_readers(ast.parse(f"fact = {code}").body)) == ["fact"]
+
+
+def test_a_statement_that_replaces_a_reason_replaces_its_cause() -> None:
+    keeps_cause = ("reason = ? ", "error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?2) ")  # a note; an erasure
+    pattern = re.compile(r'UPDATE (?:message|delivery) SET (.*?)(?:WHERE|""")', re.DOTALL)
+    cells = [found for _, text in sources("*.py") for found in pattern.findall(text)]
+    with_reason = [item for item in cells if re.search(r"\b(reason|error) = ", item)]
+    assert len(with_reason) > 10
+    assert [item for item in with_reason if "cause = " not in item and item not in keeps_cause] == []
