@@ -14,6 +14,7 @@ import msgspec
 
 from esb.admin.store.backup import Restored
 from esb.admin.store.backup import restore as restore_store
+from esb.admin.store.data_folder import check_bus_keys, read_worker_count
 from esb.cli.cli_part import require_workers
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
@@ -21,7 +22,7 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
-from esb.engine.store.sqlite.locations import check_bus_keys, find_stores, read_worker_count
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
 
 if TYPE_CHECKING:

@@ -75,7 +75,7 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
         return None, problems, []
     lines = {(problem.file, problem.line) for problem in _select_errors(problems)}
     today = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date()
-    from esb.engine.routing.trial_components import open_components
+    from esb.admin.changes.trial_components import open_components
 
     opened = asyncio.run(open_components(config, registry, today))
     problems += [problem for problem in opened if (problem.file, problem.line) not in lines]

@@ -23,6 +23,7 @@ from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
 from esb.admin.store.backup import refuse_unfinished_restore
+from esb.admin.store.data_folder import check_path_length
 from esb.cli.cli_part import require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.logging_setup import configure_logging
@@ -38,7 +39,7 @@ from esb.engine.bus import Bus, open_bus
 from esb.engine.cluster import Workers
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import check_path_length, find_stores
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, SecretMissing, StoreError
 from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
@@ -241,7 +242,7 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
 
 def _check_opens(config: Config, registry: Registry) -> None:
     """Opens contracts, maps and stylesheets, so that their errors count as an invalid configuration too."""
-    from esb.engine.routing.trial_components import open_components
+    from esb.admin.changes.trial_components import open_components
 
     problems = [item for item in asyncio.run(open_components(config, registry)) if item.severity == "error"]
     if problems:

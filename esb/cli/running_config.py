@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 
 from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
 from esb.admin.store.config_history import find_applied, requested_plan
+from esb.admin.store.data_folder import check_bus_keys
 from esb.cli.client import NoResponse, call_http
 from esb.cli.output import CommandError
 from esb.config.model import Config
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import check_bus_keys, find_stores
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
 

@@ -18,12 +18,12 @@ from support.ports import free_port
 from support.waiting import until
 
 from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
+from esb.admin.changes.trial_components import open_components
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.lookups import postgres_servers
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.trial_components import open_components
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_test
 from esb.features.cluster.rabbitmq.connect import Server, check_host

@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from esb.admin.store.message_queries import oldest_accepted
 from esb.clock import VirtualClock
 from esb.engine.store.opening import open_store
 from esb.engine.store.outbox.accounting import check_accounting_now, totals_balance
-from esb.engine.store.outbox.engine_queries import message_state, oldest_accepted, waiting_by_target
+from esb.engine.store.outbox.engine_queries import message_state, waiting_by_target
 from esb.engine.store.records import (
     Acceptance,
     AttemptRecord,

@@ -10,8 +10,8 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from ssl import SSLContext
 
+from esb.admin.store.data_folder import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.engine.store.sqlite.locations import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
 
 log = logging.getLogger("esb.admin")
 

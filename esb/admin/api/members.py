@@ -22,8 +22,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
+from esb.admin.store.data_folder import SOCKET_NAME
 from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
-from esb.engine.store.sqlite.locations import SOCKET_NAME
 from esb.errors import EsbError
 from esb.message.causes import derive_facts
 

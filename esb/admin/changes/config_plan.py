@@ -13,6 +13,7 @@ from msgspec import Struct, to_builtins
 
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.plan_basis import PlanBasis
+from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.serializers import TargetWaiting, WithNext
 from esb.admin.store.config_history import requested_plan
 from esb.clock import SystemClock
@@ -23,7 +24,6 @@ from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.dry_run.impact import DifferenceKind, Impact, impact_on
-from esb.engine.routing.trial_components import require_listed_hosts
 from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.topic_subscriptions import subscription_specs

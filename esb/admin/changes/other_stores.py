@@ -10,12 +10,13 @@ from functools import partial
 from pathlib import Path
 
 from esb.admin.store import config_history
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.admin.store.journal_offline import chain_offline
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.store.hold_terms import HoldRow, add_holds, read_hold_rows
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
+from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import StoreError, StoreLocked
 

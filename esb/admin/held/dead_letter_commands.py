@@ -59,7 +59,7 @@ from esb.admin.serializers import (
 )
 from esb.admin.store import dead_letter_queries, dead_letters, replay, waive
 from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
-from esb.admin.store.dead_letters import ActionResult
+from esb.admin.store.dead_letters import ActionResult, in_whole_batches
 from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store.replay import EncodedOutput, Output
 from esb.config.model import Config
@@ -67,7 +67,6 @@ from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
-from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.transaction import Transaction
 
 BATCH_ROWS = 200
@@ -187,7 +186,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     deliveries, messages = await _select_rows(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else []
     acted = ActionResult()
-    for rows in await control.query(delivery_batches.in_whole_batches, deliveries, BATCH_ROWS):
+    for rows in await control.query(in_whole_batches, deliveries, BATCH_ROWS):
         release = partial(_apply_change, dead_letters.release_deliveries, rows, replace(action, ahead=acted.count))
         acted += await control.access.commit(release)
     acted += await _apply_in_batches(control, dead_letters.resend, delivered, replace(action, ahead=acted.count))

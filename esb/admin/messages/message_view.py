@@ -24,11 +24,10 @@ from esb.admin.serializers import (
     with_whole_size,
 )
 from esb.admin.store import message_queries
+from esb.admin.store.message_queries import StoredSent, read_sent_records
 from esb.admin.store_access import StoreAccess
 from esb.engine.delivery.sent_record import MAX_ANSWER_BYTES
 from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow
-from esb.engine.store.outbox import sent_records
-from esb.engine.store.outbox.sent_records import StoredSent
 from esb.engine.store.records import MessageState, SentRecord
 from esb.engine.store.sqlite import body_table
 
@@ -180,7 +179,7 @@ async def describe_message(
     halts = await control.backlog.read_halts()
     body = await control.access.read_shown(journey.body, journey.body_file, cut, redactor.searched_bytes)
     redactor = await redactor.with_stored(control.access, journey, body)
-    sent = await control.query(sent_records.read_sent_records, journey.message.row)
+    sent = await control.query(read_sent_records, journey.message.row)
     response: MessageDetails = {
         **message_json(journey.message, redactor),
         "caller": journey.caller,

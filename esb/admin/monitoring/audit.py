@@ -15,13 +15,13 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import RecordsRequest, VerifyRequest
 from esb.admin.serializers import format_time
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.admin.store.journal_check import STEP_RECORDS, Progress, verify_step
 from esb.admin.store_access import Query
 from esb.config.locations import bus_data_folder
 from esb.engine.store import journal_chain
 from esb.engine.store.journal_chain import Link, Record
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 T = TypeVar("T")

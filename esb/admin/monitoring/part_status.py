@@ -15,6 +15,7 @@ from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_e
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store.last_messages import read_last_messages
+from esb.admin.store.route_figures import read_repair_counts
 from esb.admin.store_access import Query
 from esb.config.lint.review_days import is_review_overdue
 from esb.config.model import Config, RouteSpec
@@ -23,7 +24,6 @@ from esb.config.tools.graph import list_recipients
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 from esb.engine.store.journeys import AttemptRow
-from esb.engine.store.outbox import repairs
 from esb.engine.store.pause_table import read_pauses
 from esb.message.masking import mask
 
@@ -126,7 +126,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     """The routes of the configuration."""
     config, bus, totals = control.config, control.bus, stored.routes
     recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
-    repaired = await control.query(repairs.read_repair_counts)
+    repaired = await control.query(read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
     return [

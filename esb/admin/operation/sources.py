@@ -17,6 +17,7 @@ from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_resets
+from esb.admin.store.data_folder import read_worker_count
 from esb.admin.store.source_positions import read_shared_checkpoint
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
@@ -25,7 +26,6 @@ from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.locations import read_worker_count
 
 
 class SourcePosition(TypedDict):

@@ -6,9 +6,10 @@ Functions of one transaction. Each writes the log of actions, and a reopened mes
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
+import msgspec
 from msgspec import Struct
 
 from esb.engine.staged.store.continuation import plan_again
@@ -43,6 +44,8 @@ _NAMED = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited
 UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, edited) LIMIT 1"""
 _ROUND = """INSERT INTO delivery (id, message, target, nr, round, state, due, order_key, seq, line, body, edited, size,
 params, since) VALUES (?, ?, ?, ?, ?, 'due', ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+_BATCHES = "SELECT id, batch FROM delivery WHERE id IN (SELECT value FROM json_each(?)) AND batch <> ''"
+_MAYBE_SENT_BATCHES = f"{_BATCHES} AND state IN ('parked', 'dead') AND (maybe_sent OR crashes)"
 
 
 class ActionResult(Struct, frozen=True):
@@ -273,3 +276,25 @@ def retry_now(
     )
     log_action(transaction, act, f"target {target}")
     return rows.rowcount
+
+
+def in_whole_batches(db: sqlite3.Connection, rows: Sequence[int], size: int) -> list[list[int]]:
+    """The rows in groups of about this size that divide no batch. A lane that finds only a part of a batch due sends
+    it under a new id."""
+    batch_of = dict(db.execute(_BATCHES, (msgspec.json.encode(rows).decode(),)).fetchall())
+    together: dict[str | int, list[int]] = {}
+    for row in rows:
+        together.setdefault(batch_of.get(row, row), []).append(row)
+    groups: list[list[int]] = []
+    for members in together.values():
+        if not groups or len(groups[-1]) >= size:
+            groups.append([])
+        groups[-1] += members
+    return groups
+
+
+def read_maybe_sent(db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, str]:
+    """The batch of each held row whose batch the target may have."""
+    listed = (msgspec.json.encode(rows).decode(),)
+    maybe_sent = {name for _, name in db.execute(_MAYBE_SENT_BATCHES, listed)}
+    return {row: name for row, name in db.execute(_BATCHES, listed) if name in maybe_sent}

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
+import msgspec
 from msgspec import Struct
 
 from esb.engine.store.encryption.statements import any_form, opened
@@ -18,10 +19,20 @@ from esb.engine.store.journeys import (
     list_routes,
     message_row,
 )
-from esb.engine.store.outbox.accounting import ROUTE_FIGURES, TARGET_FIGURES
-from esb.engine.store.outbox.engine_queries import next_due, oldest_accepted
+from esb.engine.store.outbox.accounting import (
+    IS_PROBE,
+    PROBED_DELIVERIES,
+    PROBED_MESSAGES,
+)
+from esb.engine.store.outbox.engine_queries import (
+    next_due,
+)
 from esb.engine.store.outbox.handed_over import count_by_target
-from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
+from esb.engine.store.outbox.rows import (
+    HELD_STATES,
+    IS_HELD,
+)
+from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
 from esb.message.value_rules import usual_spellings
 
@@ -33,6 +44,28 @@ QUEUE_STATES: Mapping[HeldQueue, tuple[str, str]] = {
     "quarantine": ("", "quarantined"),
 }
 """The states of the deliveries and of the messages in each queue."""
+
+ROUTE_FIGURES = f"""SELECT name, entry, n FROM account_total WHERE book = 'messages' AND entry NOT LIKE 'pruned %'
+UNION ALL SELECT route, 'accepted', -count(*) FROM message WHERE {IS_PROBE} GROUP BY 1
+UNION ALL SELECT route, state, -count(*) FROM message WHERE {IS_PROBE} AND state <> 'open' GROUP BY 1, 2
+UNION ALL SELECT name, 'accepted', -n FROM account_total WHERE book = '{PROBED_MESSAGES}'
+UNION ALL SELECT name, entry, -n FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
+"""Rows whose sums are the counts of each route, without probe messages."""
+TARGET_FIGURES = f"""SELECT name, sum(n) FROM (
+SELECT name, n FROM account_total WHERE book = 'deliveries' AND entry = 'delivered'
+UNION ALL SELECT d.target, -count(*) FROM message CROSS JOIN delivery d ON d.message = message.id
+WHERE {IS_PROBE} AND d.state = 'delivered' GROUP BY 1
+UNION ALL SELECT name, -n FROM account_total WHERE book = '{PROBED_DELIVERIES}' AND entry = 'delivered') GROUP BY 1"""
+"""The deliveries of each target, without probe messages. CROSS JOIN makes SQLite begin with the few messages."""
+_OLDEST = """SELECT min(at) FROM (
+SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
+ORDER BY due, id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
+SELECT m.accepted_at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND attempts > 0
+ORDER BY id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
+SELECT (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) = (g.state, g.route, g.target,
+g.fingerprint)) FROM held_group g WHERE g.state = 'parked' AND g.target = :t)"""
+_SENT = "SELECT s.delivery, s.record, s.body FROM delivery d JOIN sent s ON s.delivery = d.id WHERE d.message = ?"
+_decode_sent = msgspec.msgpack.Decoder(SentRecord).decode
 
 
 class RouteFigures(Struct, frozen=True, kw_only=True):
@@ -228,3 +261,21 @@ def last_action(db: sqlite3.Connection, what: str, thing: str) -> ActionRow | No
         (what, thing),
     ).fetchone()
     return None if row is None else ActionRow(*row)
+
+
+def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
+    """The acceptance time of the oldest message that waits for this target."""
+    found: float | None = db.execute(_OLDEST, {"t": target}).fetchone()[0]
+    return found
+
+
+class StoredSent(Struct, frozen=True):
+    """A record, and the row of the body that was sent."""
+
+    record: SentRecord
+    body_id: int
+
+
+def read_sent_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:
+    """The records of a message's deliveries, by their rows."""
+    return {row: StoredSent(_decode_sent(record), body) for row, record, body in db.execute(_SENT, (message,))}

@@ -10,7 +10,16 @@ from contextlib import closing
 from msgspec import Struct
 
 from esb.admin.store.message_queries import QUEUE_STATES
-from esb.engine.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES
+from esb.engine.store.outbox.accounting import (
+    CLOSED_STATES,
+    HOUR_S,
+    IS_PROBE,
+    ORIGIN_ENTRIES,
+    PROBED_MESSAGES,
+    hour_of,
+)
+from esb.engine.store.outbox.repairs import REPAIRS_BOOK
+from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.sqlite.selects import select_rows
 
 MAX_SEARCHED_ROWS = 500
@@ -38,6 +47,10 @@ _UNPLANNED = """SELECT route, min(accepted_at) FROM (
 SELECT route, accepted_at FROM message WHERE stage <> '' ORDER BY id LIMIT ?) GROUP BY 1"""
 _PARKED = """SELECT route, (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) =
 (g.state, g.route, g.target, g.fingerprint)) FROM held_group g WHERE state = 'parked'"""
+_REPAIR_COUNTS = f"SELECT name, entry, sum(n) FROM account WHERE book = '{REPAIRS_BOOK}' GROUP BY 1, 2 ORDER BY 1, 2"
+_UNSAVED_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{UNSAVED_BOOK}'
+AND name = coalesce(?, name) AND entry = coalesce(?, entry)
+AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
 
 
 class OldestOpen(Struct, frozen=True):
@@ -111,3 +124,20 @@ def count_by_queue(db: sqlite3.Connection) -> dict[str, int]:
     """The number of dead, parked and quarantined items."""
     counts = dict(db.execute("SELECT state, sum(n) FROM held_group GROUP BY 1"))
     return {queue: sum(counts.get(state, 0) for state in set(states)) for queue, states in QUEUE_STATES.items()}
+
+
+def read_repair_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
+    """How often each field was repaired, by route."""
+    found: dict[str, dict[str, int]] = {}
+    for route, field, n in db.execute(_REPAIR_COUNTS):
+        found.setdefault(route, {})[field] = n
+    return found
+
+
+def read_unsaved_count(
+    db: sqlite3.Connection, route: str | None, target: str | None, since: float | None, until: float | None
+) -> int:
+    """The deliveries that were not kept, of the whole hours in which a period lies. None selects all."""
+    hours = [None if at is None else hour_of(at) for at in (since, until)]
+    count: int = db.execute(_UNSAVED_COUNT, (route, target, *hours)).fetchone()[0]
+    return count

@@ -12,10 +12,10 @@ from esb.admin.request_types import (
     NoParameters,
 )
 from esb.admin.serializers import ProblemJson, WithNext, format_time
+from esb.admin.store.data_folder import is_only_store
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.sqlite.locations import is_only_store
 from esb.errors import EsbError
 from esb.features.counters import numbers
 from esb.features.counters.acknowledgements import acknowledgement_problems

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.config_view import mask_of, mask_value
+from esb.admin.changes.trial_components import open_components
 from esb.admin.request_parsing import DraftOutdated
 from esb.config.loader import load, load_with_problems
 from esb.config.locations import plugins_folder, read_disk_texts
@@ -20,7 +21,6 @@ from esb.config.model import Config
 from esb.config.rules import check_rules
 from esb.config.sections.config_files import relative_name
 from esb.engine.bus import Bus
-from esb.engine.routing.trial_components import open_components
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.draft import Draft
 from esb.features.drafts.text.guard import guard_draft

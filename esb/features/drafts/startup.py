@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
 from esb.features.drafts.draft import delete_draft, read_all, read_draft
 

@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.store.purge import empty_wal, purge_database
 from esb.config.sealed_files import convert_sealed_files
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.columns import SEALED
@@ -26,7 +27,6 @@ from esb.engine.store.encryption.resealing import RowKey, Table, key_prefix
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
-from esb.engine.store.sqlite.purge import empty_wal, purge_database
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe

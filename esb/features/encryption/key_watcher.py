@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.config.locations import bus_data_folder
 from esb.config.sealed_files import convert_sealed_files
 from esb.config.store_key import store_cipher
@@ -24,7 +25,6 @@ from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.opening import open_store
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown

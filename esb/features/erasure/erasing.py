@@ -19,6 +19,7 @@ from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
 from esb.admin.store import message_keys
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_keys
 from esb.engine.store.encryption.key_names import read_names
@@ -26,7 +27,6 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER
 from esb.errors import StoreError, counted
 from esb.features.caller_limits.counts import RETAINED_DAYS, CallerCounts
 from esb.features.erasure.erasures import Outcome

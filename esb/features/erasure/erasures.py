@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.store.purge import purge_database
 from esb.config.model import Config, RouteSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.part_keys import find_split, part_keys
@@ -27,7 +28,6 @@ from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_files import BodyFiles
-from esb.engine.store.sqlite.purge import purge_database
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
 from esb.features.erasure.store import erasure, holds

@@ -23,9 +23,9 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.store import config_history, message_queries
+from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.replay import Selected
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
-from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
 from esb.features.replay import records
@@ -200,7 +200,7 @@ class ReplayJob:
 
 def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups:
     """Each item alone, except for a batch that its target may have: a part would be sent under a new id."""
-    batch_of = delivery_batches.read_maybe_sent(db, [item.row for item in items if not item.is_message])
+    batch_of = read_maybe_sent(db, [item.row for item in items if not item.is_message])
     groups: dict[str | Selected, list[Selected]] = {}
     for item in items:
         groups.setdefault(item if item.is_message else batch_of.get(item.row, item), []).append(item)

@@ -11,7 +11,7 @@ from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
 from esb.admin.store.replay import Selected, read_delivered, read_unsent
-from esb.engine.store.outbox import unsaved_counts
+from esb.admin.store.route_figures import read_unsaved_count
 from esb.message.causes import received_cause
 
 if TYPE_CHECKING:
@@ -72,10 +72,7 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
     if request["kind"] != "delivered" or selection.ids:
         return 0
     routes = [selection.route] if selection.routes is None else selection.routes
-    return sum(
-        unsaved_counts.read_unsaved_count(db, name, selection.target, selection.since, selection.until)
-        for name in routes
-    )
+    return sum(read_unsaved_count(db, name, selection.target, selection.since, selection.until) for name in routes)
 
 
 def check_through(through: str) -> str:

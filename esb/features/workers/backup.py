@@ -21,11 +21,12 @@ from esb.admin.store.backup import (
     refuse_store,
     restore,
 )
+from esb.admin.store.data_folder import read_worker_count, save_worker_count
 from esb.clock import SystemClock
 from esb.config.durable_write import fsync_folder
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import open_checks
-from esb.engine.store.sqlite.locations import find_stores, lock_bodies, read_worker_count, save_worker_count
+from esb.engine.store.sqlite.locations import find_stores, lock_bodies
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only, disk_errors
 from esb.errors import StoreError
 

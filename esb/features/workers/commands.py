@@ -8,11 +8,12 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from esb.admin.store.data_folder import check_path_length, read_worker_count, worker_folder
 from esb.cli.cli_part import DoctorChecks, Finding, WorkerCommands
 from esb.cli.doctor import make_finding
 from esb.config.model import Config
 from esb.config.store_key import store_cipher
-from esb.engine.store.sqlite.locations import check_path_length, find_stores, read_worker_count, worker_folder
+from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
 from esb.errors import EsbError, StoreError
 from esb.features.workers.backup import back_up_workers, restore_all

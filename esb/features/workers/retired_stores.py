@@ -9,9 +9,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.locations import RETIRED_FOLDER, find_stores
+from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 
 _STORE_FILES = (f"{DATABASE_NAME}-shm", f"{DATABASE_NAME}-wal", "bodies", "inflight", "home", "reserve", DATABASE_NAME)

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
+from esb.admin.store.data_folder import save_worker_count, worker_folder
 from esb.clock import SystemClock
 from esb.config.locations import save_last_good
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.tools.describe import describe_inputs
-from esb.engine.store.sqlite.locations import save_worker_count, worker_folder
 from esb.engine.tasks import watched_tasks
 from esb.errors import StoreError
 from esb.features.canary.promotion import PROMOTION_CHECK_S

@@ -15,9 +15,10 @@ from uuid import uuid4
 
 from msgspec import Raw
 
+from esb.admin.store.data_folder import worker_folder
 from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
 from esb.config.sealed_files import seal_for
-from esb.engine.store.sqlite.locations import find_stores, worker_folder
+from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
 from esb.features.workers.rpc import WorkerClient, serve
 from esb.plugin.interfaces import Share

@@ -11,9 +11,9 @@ import pytest
 from click.testing import Result
 from support.command_bus import CommandBus
 
+from esb.admin.store.data_folder import worker_folder
 from esb.clock import SystemClock
 from esb.engine.store.opening import open_store
-from esb.engine.store.sqlite.locations import worker_folder
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.soap.sample import WSDL
 
+from esb.admin.changes.trial_components import open_components
 from esb.config.loader import load
-from esb.engine.routing.trial_components import open_components
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 

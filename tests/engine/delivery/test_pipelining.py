@@ -22,9 +22,9 @@ from support.waiting import until
 from esb import Delivery, Receipt, Rejected, Reply, Script
 from esb.admin.monitoring.metrics import Metrics, write_metrics
 from esb.admin.monitoring.traffic_meter import TrafficMeter
+from esb.admin.store.message_queries import read_sent_records
 from esb.clock import VirtualClock
 from esb.engine.bus import Bus
-from esb.engine.store.outbox import sent_records
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.restored_copy import save_file_numbers
@@ -197,7 +197,7 @@ async def test_an_attempt_against_a_blocked_broker_records_its_headers(
 
         await until(all_tried)
         for (message,) in await select(bus, "SELECT message FROM delivery"):
-            (sent,) = (await bus.store.query(sent_records.read_sent_records, message)).values()
+            (sent,) = (await bus.store.query(read_sent_records, message)).values()
             assert sent.record.headers == {"content_type": "application/json", "plant": "north", "esb-hops": "1"}
             assert sent.record.address.endswith('routing key "rows"')
 

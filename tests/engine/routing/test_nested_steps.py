@@ -10,12 +10,12 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.route_figures import read_repair_counts
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
@@ -190,7 +190,7 @@ async def test_findings_of_a_contract_are_repaired_noted_and_counted_r19(
         assert ("breaks contract order@1: body.country: " in reason) == (got is None)
         kept = await bus.bus.store.query(lambda db: db.execute("SELECT trace FROM message").fetchone()[0])
         assert (b"repaired: " in kept) == bool(mended)
-        counts = await bus.bus.store.query(repairs.read_repair_counts)
+        counts = await bus.bus.store.query(read_repair_counts)
         assert counts == ({"r": dict.fromkeys(mended, 1)} if mended else {})
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 

@@ -4,7 +4,8 @@ from pathlib import Path
 
 from support.store_builders import accept, opened
 
-from esb.engine.store.outbox.delivery_batches import in_whole_batches, save_batches
+from esb.admin.store.dead_letters import in_whole_batches
+from esb.engine.store.outbox.delivery_batches import save_batches
 
 
 async def test_a_release_in_several_commits_divides_no_batch(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from support.store_builders import opened
 
 from esb.admin.messages import live_tests
 from esb.admin.store import dead_letter_queries, message_queries
+from esb.admin.store.message_queries import _OLDEST
 from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
@@ -20,7 +21,7 @@ from esb.engine.store.store import Store
 QUERIES: dict[str, str] = {
     "the rows due for a lane": engine_queries._DUE,
     "the next due time": engine_queries._NEXT_DUE,
-    "the oldest that waits": engine_queries._OLDEST,
+    "the oldest that waits": _OLDEST,
     "what is planned halfway": engine_queries._OPEN,
     "what stands in front of a step": engine_queries._STAGED,
     "messages that go on": continuation._PARENTS,

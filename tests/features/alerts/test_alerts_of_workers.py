@@ -12,8 +12,8 @@ from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.waiting import until
 
+from esb.admin.store.data_folder import worker_folder
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.alerts.records import read_stored
 
 pytestmark = pytest.mark.slow

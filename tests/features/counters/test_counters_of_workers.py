@@ -15,8 +15,8 @@ from support.ports import free_port
 from support.store_builders import NOW, opened
 from support.waiting import until
 
+from esb.admin.store.data_folder import worker_folder
 from esb.engine.delivery.sender import NotAttempted
-from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.counters import numbers
 from esb.features.counters.owner import CounterCall, CounterClient, LocalOwner, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve

@@ -207,7 +207,7 @@ async def test_a_reader_of_the_old_pages_delays_the_end_and_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(conversion, "RETRY_DELAY_S", 0.01)
-    monkeypatch.setattr("esb.engine.store.sqlite.purge.READER_WAIT_MS", 0)
+    monkeypatch.setattr("esb.admin.store.purge.READER_WAIT_MS", 0)
     await fill(tmp_path)
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:
         with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as reader:

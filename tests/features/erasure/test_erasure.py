@@ -15,14 +15,13 @@ from support.waiting import until
 
 from esb import Delivery, Rejected
 from esb.admin.request_parsing import BadRequest, UnknownName
-from esb.admin.store import dead_letters, journal_check, message_queries
+from esb.admin.store import dead_letters, journal_check, message_queries, purge
 from esb.admin.store.backup import back_up_open
 from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
-from esb.engine.store.sqlite import purge
 from esb.features.caller_limits.counts import CallerCounts
 from esb.testing.harness import Harness
 

@@ -16,7 +16,7 @@ from support.http_peer import answer, peer
 from support.waiting import until
 
 from esb.admin.endpoints import find_endpoint
-from esb.engine.store.sqlite.locations import worker_folder
+from esb.admin.store.data_folder import worker_folder
 from esb.features.workers.workers_api import WorkersClient
 
 pytestmark = pytest.mark.slow

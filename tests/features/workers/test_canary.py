@@ -12,10 +12,10 @@ from support.waiting import until
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.store import message_queries
+from esb.admin.store.data_folder import worker_folder
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.sqlite.locations import worker_folder
 from esb.features.canary.control import start
 from esb.features.canary.promotion import promote, promote_proven
 from esb.features.canary.slot import CanarySlot

@@ -13,9 +13,9 @@ from support.waiting import until
 
 from esb import Accept, Accepted, Incoming, Position
 from esb.admin.monitoring.lag_meter import SourceLags
+from esb.admin.store.data_folder import save_worker_count
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
-from esb.engine.store.sqlite.locations import save_worker_count
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.registry import load_plugins

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from support.store_builders import NOW, accept, opened, settle
 
-from esb.engine.store.sqlite.locations import find_stores, worker_folder
+from esb.admin.store.data_folder import worker_folder
+from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.retired_stores import count_contents
 from esb.features.workers.supervisor import copy_source_positions, find_retired_workers
 from esb.features.workers.worker_group import WorkerGroup

@@ -12,9 +12,9 @@ import pytest
 from support.store_builders import NOW, accept, check_books, opened, rows_of
 
 from esb.admin.store.backup import refuse_unfinished_restore
+from esb.admin.store.data_folder import read_worker_count, save_worker_count, worker_folder
 from esb.clock import VirtualClock
 from esb.engine.store.pause_table import read_pauses
-from esb.engine.store.sqlite.locations import read_worker_count, save_worker_count, worker_folder
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.features.workers.backup import back_up_all, restore_all

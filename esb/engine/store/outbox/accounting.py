@@ -43,19 +43,6 @@ PROBED_MESSAGES, PROBED_DELIVERIES = "probed messages", "probed deliveries"
 IS_PROBE = "caller >= 'esb-probe ' AND caller < 'esb-probe!'"
 """The condition of the index on probe messages, word for word: SQLite uses the index only then."""
 
-ROUTE_FIGURES = f"""SELECT name, entry, n FROM account_total WHERE book = 'messages' AND entry NOT LIKE 'pruned %'
-UNION ALL SELECT route, 'accepted', -count(*) FROM message WHERE {IS_PROBE} GROUP BY 1
-UNION ALL SELECT route, state, -count(*) FROM message WHERE {IS_PROBE} AND state <> 'open' GROUP BY 1, 2
-UNION ALL SELECT name, 'accepted', -n FROM account_total WHERE book = '{PROBED_MESSAGES}'
-UNION ALL SELECT name, entry, -n FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
-"""Rows whose sums are the counts of each route, without probe messages."""
-TARGET_FIGURES = f"""SELECT name, sum(n) FROM (
-SELECT name, n FROM account_total WHERE book = 'deliveries' AND entry = 'delivered'
-UNION ALL SELECT d.target, -count(*) FROM message CROSS JOIN delivery d ON d.message = message.id
-WHERE {IS_PROBE} AND d.state = 'delivered' GROUP BY 1
-UNION ALL SELECT name, -n FROM account_total WHERE book = '{PROBED_DELIVERIES}' AND entry = 'delivered') GROUP BY 1"""
-"""The deliveries of each target, without probe messages. CROSS JOIN makes SQLite begin with the few messages."""
-
 Entry = tuple[str, str, int, str]
 
 

@@ -16,8 +16,6 @@ BATCH_NOTE = re.compile(r"\d{1,4} in batch [0-9a-f]{32}\.[^\s:]+")
 """The words in front of the response to a batch, in the note or the reason of a member. Masks cut the text there."""
 
 _SAVE_BATCH = "UPDATE delivery SET batch = ? WHERE id IN (SELECT value FROM json_each(?))"
-_BATCHES = "SELECT id, batch FROM delivery WHERE id IN (SELECT value FROM json_each(?)) AND batch <> ''"
-_MAYBE_SENT_BATCHES = f"{_BATCHES} AND state IN ('parked', 'dead') AND (maybe_sent OR crashes)"
 _MEMBERS = """SELECT id, state = 'due' FROM delivery WHERE batch = ? AND batch <> ''
 AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ? ORDER BY id"""
 
@@ -32,25 +30,3 @@ def read_batch(db: sqlite3.Connection, name: str, target: str) -> tuple[list[Sto
     only a part under the batch's id would lose the rest, because the target takes it for a repeat."""
     found = db.execute(_MEMBERS, (name, target)).fetchall()
     return read_deliveries(db, [number for number, due in found if due]), all(due for _, due in found)
-
-
-def in_whole_batches(db: sqlite3.Connection, rows: Sequence[int], size: int) -> list[list[int]]:
-    """The rows in groups of about this size that divide no batch. A lane that finds only a part of a batch due sends
-    it under a new id."""
-    batch_of = dict(db.execute(_BATCHES, (msgspec.json.encode(rows).decode(),)).fetchall())
-    together: dict[str | int, list[int]] = {}
-    for row in rows:
-        together.setdefault(batch_of.get(row, row), []).append(row)
-    groups: list[list[int]] = []
-    for members in together.values():
-        if not groups or len(groups[-1]) >= size:
-            groups.append([])
-        groups[-1] += members
-    return groups
-
-
-def read_maybe_sent(db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, str]:
-    """The batch of each held row whose batch the target may have."""
-    listed = (msgspec.json.encode(rows).decode(),)
-    maybe_sent = {name for _, name in db.execute(_MAYBE_SENT_BATCHES, listed)}
-    return {row: name for row, name in db.execute(_BATCHES, listed) if name in maybe_sent}

@@ -46,13 +46,6 @@ JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.uid 
 AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
 _COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
 AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
-_OLDEST = """SELECT min(at) FROM (
-SELECT m.accepted_at AS at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND due IS NOT NULL
-ORDER BY due, id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
-SELECT m.accepted_at FROM (SELECT message FROM delivery WHERE target = :t AND state = 'due' AND attempts > 0
-ORDER BY id LIMIT 1) head JOIN message m ON m.id = head.message UNION ALL
-SELECT (SELECT min(accepted_at) FROM held WHERE (state, route, target, fingerprint) = (g.state, g.route, g.target,
-g.fingerprint)) FROM held_group g WHERE g.state = 'parked' AND g.target = :t)"""
 
 
 MAX_REJECTED_PARTS = 200_000
@@ -84,12 +77,6 @@ def read_due(
 def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:
     """The first due time later than `after`."""
     found: float | None = db.execute(_NEXT_DUE, (target, after)).fetchone()[0]
-    return found
-
-
-def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
-    """The acceptance time of the oldest message that waits for this target."""
-    found: float | None = db.execute(_OLDEST, {"t": target}).fetchone()[0]
     return found
 
 

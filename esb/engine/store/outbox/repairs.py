@@ -3,7 +3,6 @@ accounting."""
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterable
 
 import msgspec
@@ -13,7 +12,6 @@ from esb.engine.store.outbox.accounting import AccountingEntries, hour_of
 
 REPAIRS_BOOK = "repaired"
 _MARK = b": repaired: "
-_REPAIR_COUNTS = f"SELECT name, entry, sum(n) FROM account WHERE book = '{REPAIRS_BOOK}' GROUP BY 1, 2 ORDER BY 1, 2"
 
 
 class _Notes(Struct):
@@ -39,11 +37,3 @@ def count_repairs(
 def has_repairs(traces: Iterable[bytes | None]) -> bool:
     """Whether any of these decision logs may have a repaired field."""
     return _MARK in b"".join(filter(None, traces))
-
-
-def read_repair_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
-    """How often each field was repaired, by route."""
-    found: dict[str, dict[str, int]] = {}
-    for route, field, n in db.execute(_REPAIR_COUNTS):
-        found.setdefault(route, {})[field] = n
-    return found

@@ -3,26 +3,13 @@ the bytes are stored once."""
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Sequence
 
-import msgspec
-from msgspec import Struct
-
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import SentRecord, Settlement
+from esb.engine.store.records import Settlement
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 
 _SAVE = BulkInsert("sent (delivery, route, delivered_at, body, record)")
-_SENT = "SELECT s.delivery, s.record, s.body FROM delivery d JOIN sent s ON s.delivery = d.id WHERE d.message = ?"
-_decode_sent = msgspec.msgpack.Decoder(SentRecord).decode
-
-
-class StoredSent(Struct, frozen=True):
-    """A record, and the row of the body that was sent."""
-
-    record: SentRecord
-    body_id: int
 
 
 def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> None:
@@ -35,8 +22,3 @@ def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> No
         for row in (item.delivery,)
     ]
     _SAVE.insert(transaction.db, rows)
-
-
-def read_sent_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:
-    """The records of a message's deliveries, by their rows."""
-    return {row: StoredSent(_decode_sent(record), body) for row, record, body in db.execute(_SENT, (message,))}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections import Counter
 from collections.abc import Sequence
 
@@ -13,9 +12,6 @@ from esb.engine.store.records import NewMessage
 
 UNSAVED_BOOK = "not kept"
 """Beside the accounting: their deliveries by route and target."""
-_UNSAVED_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{UNSAVED_BOOK}'
-AND name = coalesce(?, name) AND entry = coalesce(?, entry)
-AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
 
 
 def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
@@ -32,12 +28,3 @@ def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> N
     if repairs.has_repairs(traces):
         for trace in traces:
             repairs.count_repairs(entries, route, at, trace)
-
-
-def read_unsaved_count(
-    db: sqlite3.Connection, route: str | None, target: str | None, since: float | None, until: float | None
-) -> int:
-    """The deliveries that were not kept, of the whole hours in which a period lies. None selects all."""
-    hours = [None if at is None else hour_of(at) for at in (since, until)]
-    count: int = db.execute(_UNSAVED_COUNT, (route, target, *hours)).fetchone()[0]
-    return count

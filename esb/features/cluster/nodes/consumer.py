@@ -18,12 +18,12 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow, ReadyRows
 from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.store import Store
-from esb.engine.store.write_retry import write_until_done
 from esb.errors import DecodeError
 from esb.features.cluster.nodes.key_order import KeyOrder
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries, settled_future
 from esb.features.cluster.nodes.unacked_frames import UnackedFrame, UnackedFrames
+from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, WireDelivery, from_wire
 from esb.features.cluster.store.broker_sent import SendingState

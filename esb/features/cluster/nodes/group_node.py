@@ -26,7 +26,6 @@ from esb.engine.slots import Setup
 from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
-from esb.engine.store.write_retry import write_until_done
 from esb.errors import DecodeError, StoreError, describe
 from esb.features.cluster.nodes.consumer import MAX_HOLD_S, DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
@@ -39,6 +38,7 @@ from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
+from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import parse_server
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel

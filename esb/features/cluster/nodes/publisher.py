@@ -22,9 +22,9 @@ from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
-from esb.engine.store.write_retry import write_until_done
 from esb.errors import StoreError, describe
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue

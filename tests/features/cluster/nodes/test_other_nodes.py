@@ -56,7 +56,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr("esb.features.cluster.nodes.group_node.RabbitMQBroker", made.node)
     for place in ("publisher", "sent_deliveries", "receipts"):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}.RETRY_DELAY_S", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     for place in ("RESEND_DELAY_S", "CHECK_INTERVAL_S"):
         monkeypatch.setattr(f"esb.features.cluster.nodes.consumer.{place}", 0.01)
     # What is forgotten stays so: no later round comes to its rescue within a test.

@@ -55,7 +55,7 @@ async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     chance = random.Random(seed)
     text = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1) + FAST
 
@@ -207,7 +207,7 @@ async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     order = f'order_by = "{{{{body.k}}}}"\npartitions = 2\nwhen_stuck = "{stuck}"' if stuck else ""
     pair = Pair(tmp_path, PLAIN.replace('memory = "erp"', f'memory = "erp"\n{order}', 1) + FAST, cluster, chance)
     await pair.begin("a")
@@ -257,7 +257,7 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     pair = Pair(tmp_path, "", cluster, chance)
     pair.texts = [PLAIN.replace('memory = "erp"', f'memory = "erp"\n{kind}', 1) + FAST for kind in KINDS]
     pair.urls.append("embedded")
@@ -299,7 +299,7 @@ async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     pair = Pair(tmp_path, "", cluster, chance)
     pair.answers = SLOW
     kinds = [f'order_by = "{{{{body.k}}}}"\npartitions = {n}' for n in (1, 2, 3)] if order == "order" else KINDS
@@ -354,7 +354,7 @@ async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     pair = Pair(tmp_path, led_to("erp", kind), cluster, chance)
     pair.answers = SLOW
     pair.add("wms")
@@ -442,7 +442,7 @@ async def test_a_delivery_that_may_have_arrived_is_repeated_only_by_an_operator_
         "consumer.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     monkeypatch.setattr("esb.features.cluster.nodes.group_node.STOP_TIMEOUT_S", 0.01)
     pair = Pair(tmp_path, text.replace("{kind}", kind), cluster, chance)
     begun: set[str] = set()
@@ -497,7 +497,7 @@ async def test_nodes_that_are_stopped_and_started_park_nothing_r16(
     monkeypatch.setattr("esb.features.cluster.nodes.group_node.RabbitMQBroker", cluster.node)
     for place in ("consumer.RESEND_DELAY_S", "consumer.CHECK_INTERVAL_S"):
         monkeypatch.setattr(f"esb.features.cluster.nodes.{place}", 0.01)
-    monkeypatch.setattr("esb.engine.store.write_retry.RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr("esb.features.cluster.nodes.write_retry.RETRY_DELAY_S", 0.01)
     pair = Pair(tmp_path, text.replace("{kind}", ""), cluster, chance)
     pair.answers = SLOW
     pair.add("one")

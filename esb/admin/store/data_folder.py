@@ -1,0 +1,59 @@
+"""The data folder of a bus: its socket, the stores of its workers, and the keys that they need."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import (
+    DATABASE_NAME,
+    check_store_keys,
+    find_store_cipher,
+)
+from esb.errors import StoreError
+
+SOCKET_NAME = "admin.sock"
+MAX_SOCKET_PATH_BYTES = 107
+"""Longest path of a socket, in bytes (Linux)."""
+
+RETIRED_FOLDER = "retired"
+"""The folder in `data` for stores that contain nothing. It may be deleted."""
+
+
+def worker_folder(data: Path, number: int) -> Path:
+    """The folder of the store of worker `number`."""
+    return data / "workers" / str(number)
+
+
+def is_only_store(folder: Path) -> bool:
+    """Whether the store in this folder is that of a bus which has never run with workers."""
+    return not (folder / "workers").exists() and not (folder.name.isdigit() and folder.parent.name == "workers")
+
+
+def check_path_length(place: Path) -> None:
+    """Raises StoreError for a folder whose path is too long for a socket in it."""
+    left = MAX_SOCKET_PATH_BYTES - len(f"/{SOCKET_NAME}")
+    if len(os.fsencode(place)) > left:
+        reason = f"the path {place} is longer than {left} bytes: no socket can be opened in it"
+        raise StoreError(f"{reason}; set [bus] data to a folder with a shorter path", code="S585")
+
+
+def read_worker_count(data: Path) -> int:
+    """How many workers last ran on these stores; 1 when unknown. The owner of a key depends on it."""
+    file = data / "workers" / "count"
+    return int(file.read_text() or 1) if file.exists() else 1
+
+
+def save_worker_count(data: Path, count: int) -> None:
+    """Saves how many workers run from now on."""
+    new_file = data / "workers" / ".count"
+    new_file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    new_file.write_text(str(count))
+    new_file.rename(new_file.with_name("count"))
+
+
+def check_bus_keys(stores: Path, data: Path) -> None:
+    """Raises StoreKeyMissing when a store in a data folder or a backup needs a key that the bus of `data` lacks."""
+    for folder in find_stores(stores).values():
+        check_store_keys(folder / DATABASE_NAME, *find_store_cipher(data))
