@@ -87,8 +87,10 @@ def pulse(file):
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.visit import MenuEntry
 
+from .endpoints import Beats
+
 async def show_pulse(visit):
-    return visit.render("pulse/beats.html", **await visit.get("/pulse"))
+    return visit.render("pulse/beats.html", **await visit.get(Beats, "/pulse"))
 
 PAGE_PART = PagePart(
     pages=[Page("GET", "/ui/pulse", show_pulse)], menu=[MenuEntry("Pulse", "/ui/pulse", "system", "Bus")]
