@@ -84,9 +84,14 @@ async def count_rows(bus: Harness, table: str) -> int:
 
 def rewrite_in_version_11(file: Path) -> None:
     """Replaces a store by one with the same rows in the schema that had neither records nor kept counts."""
+    rewrite_in_version(file, 11)
+
+
+def rewrite_in_version(file: Path, version: int) -> None:
+    """Replaces a store by one with the same rows in an older schema."""
     old = file.with_name("old.db")
     with pytest.MonkeyPatch.context() as patch, closing(sqlite3.connect(old, isolation_level=None)) as db:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:10])
+        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
         migrations.create_schema(db, "old")
         db.execute("PRAGMA journal_mode = WAL")

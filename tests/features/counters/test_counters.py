@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.http_peer import peer
 from support.interchanges import PAIR, control, functional_ack, isa13, problems, ship, shipment, shipping
+from support.order_bus import rewrite_in_version
 from support.store_builders import accept, opened, rows_of
 
 from esb.admin.endpoints import list_endpoints
@@ -84,14 +85,11 @@ async def test_after_a_restore_no_counter_gives_a_number_until_it_is_set_or_conf
         assert await problems(bus) == []
 
 
-async def test_a_store_of_format_16_is_read_as_it_is_and_migrated_by_a_change(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_store_of_format_16_is_read_as_it_is_and_migrated_by_a_change(tmp_path: Path) -> None:
     config = load(write_config(tmp_path, shipping(), {}), load_plugins())
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:15])
-        async with opened(config.data_folder) as store:
-            await accept(store, "shop")
+    async with opened(config.data_folder) as store:
+        await accept(store, "shop")
+    rewrite_in_version(config.data_folder / "esb.db", 16)
     assert (await call_stores(config, "GET", "/counters", {}))["counters"] == []
     assert (await call_stores(config, "GET", "/acks", {}))["acks"] == []
     assert rows_of(config.data_folder, "PRAGMA user_version") == [(16,)]
