@@ -27,7 +27,7 @@ from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.staged.part_reader import stored_message
-from esb.engine.store.outbox.engine_queries import read_newest, stored_messages
+from esb.engine.staged.store.open_messages import read_newest, stored_messages
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewBody
 from esb.plugin.interfaces import Incoming

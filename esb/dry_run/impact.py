@@ -20,7 +20,7 @@ from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.routing.previews import previewing
-from esb.engine.store.outbox.engine_queries import messages_with_answers, read_newest
+from esb.engine.staged.store.open_messages import messages_with_answers, read_newest
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewDelivery, OpenMessage

@@ -24,7 +24,8 @@ from esb.config.pseudonyms import build_mask
 from esb.dry_run.impact import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
-from esb.engine.store.outbox.engine_queries import body_sha256, messages_with_answers
+from esb.engine.staged.store.open_messages import messages_with_answers
+from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import NewDelivery, OpenMessage, StoredDelivery

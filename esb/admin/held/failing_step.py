@@ -11,9 +11,9 @@ from esb.engine.bus import Bus
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.routing.stored_variables import stored_variables
 from esb.engine.staged.resume import replan
-from esb.engine.store.outbox.engine_queries import message_with_answers
+from esb.engine.staged.store.open_messages import message_with_answers
+from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody, OpenMessage
 from esb.errors import MessageError, NotReady
 from esb.message.message import Headers, Message, hops_of

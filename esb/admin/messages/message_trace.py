@@ -21,9 +21,9 @@ from esb.dry_run.explain_lines import ExplainLine
 from esb.engine.routing.content_router import CaseDecision
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.store.key_owners import forwarded_ids
+from esb.engine.staged.store.open_messages import messages_with_answers
 from esb.engine.staged.topic_subscriptions import event_source_id
 from esb.engine.store.journeys import Journey, read_journey
-from esb.engine.store.outbox import engine_queries
 from esb.message.ids import uid_of_source_id
 from esb.plugin.registry import Registry
 
@@ -196,9 +196,7 @@ async def _open_config(control: ControlBus, request: ExplainRequest, journey: Jo
 async def _explain(
     control: ControlBus, journey: Journey, config: Config, registry: Registry | None, redactor: Redactor, *, steps: bool
 ) -> Explanation | ExplanationJson:
-    [row] = await control.access.query(
-        engine_queries.messages_with_answers, [journey.message.row], control.access.bodies.file
-    )
+    [row] = await control.access.query(messages_with_answers, [journey.message.row], control.access.bodies.file)
     if (row.body is None and row.body_file is None) or isinstance(redactor, WithholdingRedactor):
         return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
     async with control.past_configs.open_rerun(config, row.route, registry) as rerun:

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.dead_letters import release_deliveries, resend
 from esb.admin.store.message_queries import find_delivery
+from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import DeliveryRow, delivery_id, list_deliveries, list_routes
 from esb.engine.store.outbox import lifecycle, ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
-from esb.engine.store.outbox.engine_queries import stored_messages
 from esb.engine.store.outbox.rows import DeliveryParams, Draft, add_body, add_deliveries, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, NewBody, NewDelivery

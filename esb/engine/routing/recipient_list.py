@@ -25,7 +25,7 @@ from esb.engine.routing.step_runner import (
     RecipientFailure,
     StepRunner,
 )
-from esb.engine.routing.stored_variables import encode_variables
+from esb.engine.staged.stored_variables import encode_variables
 from esb.engine.staged.topic_publisher import CompiledTopic, build_event
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, slip_key
 from esb.errors import Invalid, MessageError, NotReady, describe

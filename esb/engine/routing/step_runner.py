@@ -15,10 +15,10 @@ from esb.config.model import OutcomeSpec
 from esb.engine.routing.absence_watch import AbsenceWatch
 from esb.engine.routing.compiled_route import STAGED_KINDS, CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.content_router import RoutingDecision
-from esb.engine.routing.decimal_marks import NO_MARKS
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.masked_text import mask_for, masked_error
 from esb.engine.routing.route_reads import PointKey
+from esb.engine.staged.decimal_marks import NO_MARKS
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
 from esb.expressions.key_template import KeyTemplate, former_text

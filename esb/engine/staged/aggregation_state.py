@@ -12,10 +12,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, with_marks
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
-from esb.engine.routing.stored_variables import source_with_variables, stored_variables
+from esb.engine.staged.decimal_marks import NO_MARKS, Marks, join_marks, with_marks
 from esb.engine.staged.resume import (
     UNJOINED,
     continue_after,
@@ -28,9 +27,10 @@ from esb.engine.staged.resume import (
     stored_message,
 )
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
+from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.stored_variables import source_with_variables, stored_variables
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage, OpenMessage, Progress
-from esb.engine.store.stages import Stage
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
 from esb.message.causes import Cause

@@ -38,10 +38,10 @@ from esb.engine.staged.stage_context import StageContext, config_lost, failure_r
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostPart
-from esb.engine.store.outbox import engine_queries
+from esb.engine.staged.store.open_messages import stored_messages
+from esb.engine.staged.store.stages import Stage, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import MessageState, NewDelivery, OpenMessage, Progress
-from esb.engine.store.stages import Stage, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.causes import Cause
 
@@ -393,7 +393,7 @@ class Aggregator:
         if is_removed and len(waiting) < PAGE_MESSAGES:
             batch.end_unchanged(group, planner, stop)
         for item in waiting:
-            [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
+            [row] = await self._store.read(stored_messages, [item.message], self._store.bodies.file)
             batch.release_message(group, item, await self._release(row, group.name.step))
 
     async def _release(self, row: OpenMessage, step: str) -> Progress:
@@ -423,7 +423,7 @@ class Aggregator:
         batch.park_group(group, items)
         for item in items:
             if item.value is None:
-                [row] = await self._store.read(engine_queries.stored_messages, [item.message], self._store.bodies.file)
+                [row] = await self._store.read(stored_messages, [item.message], self._store.bodies.file)
                 batch.progress.append(config_lost(row))
 
 

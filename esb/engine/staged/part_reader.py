@@ -12,15 +12,15 @@ from msgspec.structs import replace
 
 from esb.config.contracts.waivers import waivers_of
 from esb.engine.routing.compiled_route import all_steps
-from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
-from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.staged.bad_parts import MAX_BAD, BadParts
+from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
 from esb.engine.staged.store.faulty_files import DIGEST_BYTES
+from esb.engine.staged.stored_variables import source_with_variables
 from esb.engine.store.records import NewBody, NewMessage, OpenMessage, file_name
 from esb.errors import DecodeError, MessageError
 from esb.message.absent_list import check_absent_list

@@ -23,12 +23,12 @@ from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import step_requests
+from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.staged.store.sequential_requests import SequenceState
+from esb.engine.staged.store.stages import Stage, stages_of
 from esb.engine.staged.store.step_requests import RequestState, RequestTurn, StepPlace
-from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.records import OpenMessage, Progress, StoredDelivery, has_unplanned
-from esb.engine.store.stages import Stage, stages_of
 from esb.errors import MessageError, StoreError
 from esb.message.causes import Cause
 
@@ -130,7 +130,7 @@ class RequestReply:
         return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
 
     async def _process_rows(self, numbers: Sequence[int]) -> None:
-        rows = await self._store.read(engine_queries.stored_messages, numbers, self._store.bodies.file)
+        rows = await self._store.read(stored_messages, numbers, self._store.bodies.file)
         await self._process_page([row for row in reversed(rows) if Stage.parse(row.stage).kind == "remote"])
 
     async def _process_page(self, rows: Sequence[OpenMessage]) -> None:

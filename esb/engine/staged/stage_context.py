@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.routing.planner import Planner
-from esb.engine.store.outbox import engine_queries
+from esb.engine.staged.store.open_messages import read_staged
+from esb.engine.staged.store.stages import Stage, StageKind
 from esb.engine.store.records import OpenMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.engine.store.stages import Stage, StageKind
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe
@@ -101,7 +101,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
         arrive meanwhile may come without end; they are left for the next run."""
         after = 0
         while after < last and (
-            rows := await self.store.read(engine_queries.read_staged, kind, page_size, after, self.store.bodies.file)
+            rows := await self.store.read(read_staged, kind, page_size, after, self.store.bodies.file)
         ):
             after = rows[-1].row
             await process(rows)

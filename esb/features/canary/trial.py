@@ -21,9 +21,9 @@ from esb.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.previews import IS_COMPARING
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
+from esb.engine.staged.store.open_messages import message_with_answers
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import OpenMessage
 from esb.engine.store.store import Store
@@ -203,7 +203,7 @@ class CanaryTrial:
 
     async def _read_message(self, uid: str) -> OpenMessage | None:
         """The stored message. None when it was compared at its arrival, or is too large."""
-        row = await self._store.read(engine_queries.message_with_answers, uid, self._store.bodies.file)
+        row = await self._store.read(message_with_answers, uid, self._store.bodies.file)
         return (
             row if row is not None and row.size <= MAX_BODY_BYTES and (row.answers or row.made == "gathered") else None
         )

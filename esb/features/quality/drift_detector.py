@@ -15,7 +15,7 @@ from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import read_step
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.staged.store import step_requests
-from esb.engine.store.outbox import engine_queries
+from esb.engine.staged.store.open_messages import read_newest, stored_messages
 from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.records import OpenMessage
 from esb.features.quality import field_profile
@@ -69,13 +69,13 @@ class DriftDetector:
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
         """Adds new messages to the baselines, and returns the changed baselines."""
         last_row = await self._store.query(step_requests.last_message_row)
-        rows = _choose_rows(await self._store.query(engine_queries.read_newest, MAX_MESSAGES, self._checked_row), known)
+        rows = _choose_rows(await self._store.query(read_newest, MAX_MESSAGES, self._checked_row), known)
         changed, size = {}, 0
         loop = asyncio.get_running_loop()
         rested_s = 0.0
         while rows and size < MAX_CHECK_BYTES and rested_s < MAX_REST_S:
             page, rows = rows[:PAGE_MESSAGES], rows[PAGE_MESSAGES:]
-            messages = await self._store.query(engine_queries.stored_messages, page, self._store.bodies.file)
+            messages = await self._store.query(stored_messages, page, self._store.bodies.file)
             for message in reversed(messages):
                 baseline = changed[message.route] = known.setdefault(message.route, field_profile.Baseline())
                 baseline.row = max(baseline.row, message.row)

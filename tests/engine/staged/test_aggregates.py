@@ -9,7 +9,7 @@ from support.store_builders import accept, check_books, message, opened, rows_of
 
 from esb.engine.staged.store import aggregates
 from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
-from esb.engine.store.outbox import engine_queries
+from esb.engine.staged.store.open_messages import read_staged
 from esb.engine.store.records import OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
@@ -20,7 +20,7 @@ NAME = GroupKey("orders", "gather", "a", 1)
 async def staged(store: Store, count: int) -> list[OpenMessage]:
     for _ in range(count):
         await accept(store, stage="fold:1")
-    return await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.file)
+    return await store.read(read_staged, "fold", 10, 0, store.bodies.file)
 
 
 def taken(row: OpenMessage) -> Progress:
@@ -74,7 +74,7 @@ async def test_the_parts_of_a_whole_are_waited_for_until_none_is_on_its_way(tmp_
         ]
         await store.staged.save_progress(Progress(message=whole, made=parts, stage="parts:2", next_index=2))
         assert await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file) == (None, [])
-        [part] = await store.read(engine_queries.read_staged, "fold", 10, 0, store.bodies.file)
+        [part] = await store.read(read_staged, "fold", 10, 0, store.bodies.file)
         await store.staged.save_progress(taken(part))
         _, [ready] = await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file)
         assert ready.uid == whole.uid

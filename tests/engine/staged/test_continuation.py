@@ -12,7 +12,6 @@ from support.store_builders import NOW, accept, check_books, delivery, message, 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
-from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import NewMessage, OpenMessage, Progress
 from esb.engine.store.store import Store
@@ -121,7 +120,7 @@ async def test_rejected_rows_come_back_with_line_bytes_and_reason(tmp_path: Path
 
 
 async def test_rejected_rows_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(engine_queries, "MAX_REJECTED_PARTS", 2)
+    monkeypatch.setattr("esb.engine.staged.store.open_messages.MAX_REJECTED_PARTS", 2)
     async with opened(tmp_path) as store:
         row = await staged(store)
         bad = {"state": "quarantined", "reason": "qty is not a number", "trace": TRACE}

@@ -13,6 +13,7 @@ from esb.admin.messages import live_tests
 from esb.admin.store import dead_letter_queries, message_queries
 from esb.admin.store.message_queries import _OLDEST
 from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
+from esb.engine.staged.store.open_messages import _OPEN, _REJECTED, _STAGED
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
@@ -22,8 +23,8 @@ QUERIES: dict[str, str] = {
     "the rows due for a lane": engine_queries._DUE,
     "the next due time": engine_queries._NEXT_DUE,
     "the oldest that waits": _OLDEST,
-    "what is planned halfway": engine_queries._OPEN,
-    "what stands in front of a step": engine_queries._STAGED,
+    "what is planned halfway": _OPEN,
+    "what stands in front of a step": _STAGED,
     "messages that go on": continuation._PARENTS,
     "whom they still ask": continuation._ASKED,
     "what they were answered": step_requests._READ_ANSWERS,
@@ -35,7 +36,7 @@ QUERIES: dict[str, str] = {
     "what a round keeps": aggregates._ITEMS,
     "parts under way": aggregates._UNPLANNED_PART,
     "parts that never came": aggregates._LOST,
-    "rejected parts": engine_queries._REJECTED,
+    "rejected parts": _REJECTED,
     "a delivery with its bytes": transaction._READ,
     "a key in the ledger": idempotency._FIND,
     "the keys of pruned messages": idempotency._END_OF_KEYS,

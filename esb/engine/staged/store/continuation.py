@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.staged.store import faulty_files, final_answers, part_keys
+from esb.engine.staged.store.stages import Stage
 from esb.engine.store.outbox import idempotency, ordering, repairs, unsaved_counts
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import (
@@ -28,7 +29,6 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import NewBody, NewMessage, Progress, StoredDelivery
 from esb.engine.store.sqlite import body_table
-from esb.engine.store.stages import Stage
 from esb.errors import StoreError, counted
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,

@@ -10,9 +10,14 @@ from esb.clock import Clock
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationCommit
 from esb.engine.staged.store.continuation import commit_progress, draft_ahead
+from esb.engine.staged.store.open_messages import (
+    open_messages,
+    rejected_parts,
+)
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
-from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.outbox.rows import (
+    RowNumbers,
+)
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import (
     OpenMessage,
@@ -38,11 +43,11 @@ class StagedMessages:
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
-        return await self._readers.read(engine_queries.open_messages, limit, after, self._files.file)
+        return await self._readers.read(open_messages, limit, after, self._files.file)
 
     async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
         """The quarantined parts of a message, in order: line, raw document, reason."""
-        return await self._readers.read(engine_queries.rejected_parts, uid, self._files.read)
+        return await self._readers.read(rejected_parts, uid, self._files.read)
 
     async def save_progress(self, progress: Progress) -> list[StoredDelivery]:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises

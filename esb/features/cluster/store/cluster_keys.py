@@ -7,12 +7,12 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
+from esb.engine.staged.store.stages import Stage
 from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.stages import Stage
 
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid

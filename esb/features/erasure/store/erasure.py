@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.store import message_queries
+from esb.engine.staged.store.stages import is_at_step
 from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import ordering
@@ -23,7 +24,6 @@ from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR
-from esb.engine.store.stages import is_at_step
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, holds, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources

@@ -1,0 +1,142 @@
+"""Reads stored messages with all that their planning needs, and their rejected parts."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.staged.store.stages import Stage, StageKind, is_at_step
+from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers
+from esb.engine.store.outbox.accounting import IS_PROBE
+from esb.engine.store.outbox.rows import (
+    HAS_RECIPIENTS,
+    Row,
+    part_line,
+    unpack_texts,
+    unpack_values,
+)
+from esb.engine.store.records import (
+    OpenMessage,
+)
+from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.sqlite.selects import Columns
+from esb.plugin.remote_steps import Answer
+
+_TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
+CASE m.stage WHEN 'release' THEN '' ELSE m.table_hash END AS config_hash, {body_table.content()}, b.media, b.size,
+m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256""")
+_PLANNED = f"""SELECT {_TO_PLAN} FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
+LEFT JOIN message p ON p.id = m.parent"""
+_OPEN = f"""{_PLANNED} WHERE m.stage <> '' AND m.stage <> 'key'
+AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""
+_STAGED = f"{_PLANNED} WHERE m.stage <> '' AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
+_BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
+_NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
+AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
+_REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, m.reason FROM message p
+JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part'
+AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
+_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
+AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
+
+
+MAX_REJECTED_PARTS = 200_000
+"""Rejected parts of one message that are returned with it."""
+
+
+def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    """Messages whose planning is not finished, in order. A released one is planned with the current configuration."""
+    return _open_messages(db, db.execute(_OPEN, (after, limit)).fetchall(), file)
+
+
+def read_staged(
+    db: sqlite3.Connection, kind: StageKind, limit: int, after: int, file: Callable[[str], BodyFile]
+) -> list[OpenMessage]:
+    """Messages that wait before a step of this kind, in order."""
+    return _open_messages(db, db.execute(_STAGED, (str(Stage(kind, "*")), after, limit)).fetchall(), file)
+
+
+def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
+    """Row, route and time of the messages that sources brought last, behind the row `after`, the newest first."""
+    return db.execute(_NEWEST, (after, limit)).fetchall()
+
+
+def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    """Messages with their bytes, ready to be planned, the newest first."""
+    return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), file)
+
+
+def messages_with_answers(
+    db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile], parts: int = 200
+) -> list[OpenMessage]:
+    """Stored messages with all answers that they and their first parts have had, to be planned once more by any
+    configuration."""
+    found = stored_messages(db, rows, file)
+    return [replace(message, recorded=read_recorded_answers(db, message.row, parts)) for message in found]
+
+
+def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str], BodyFile]) -> OpenMessage | None:
+    """One such message by its uid; None when it is not known (any more)."""
+    found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
+    return None if found is None else messages_with_answers(db, found, file)[0]
+
+
+def _open_messages(db: sqlite3.Connection, found: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    rows = [_TO_PLAN.read(cells) for cells in found]
+    answers = read_answers(db, [row.id for row in rows])
+    return [_open_message(row, answers.get(row.id, {}), file) for row in rows]
+
+
+def _open_message(
+    row: Any, answers: Mapping[int, Mapping[str, Answer]], file: Callable[[str], BodyFile]
+) -> OpenMessage:
+    return OpenMessage(
+        row=row.id,
+        uid=row.uid,
+        made=row.made,
+        route=row.route,
+        caller=row.caller,
+        accepted_at=row.accepted_at,
+        stage=row.stage,
+        headers=unpack_texts(row.headers),
+        source=unpack_values(row.source),
+        config_hash=row.config_hash,
+        body=row.data,
+        body_file=None if row.file is None else file(row.file),
+        media=row.media or "",
+        size=row.size or 0,
+        parts_done=row.parts,
+        parent=row.parent_uid,
+        part=row.part,
+        last=bool(row.last),
+        trace=row.trace or b"",
+        answers=answers,
+        body_sha256=row.sha256,
+    )
+
+
+def rejected_parts(
+    db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes]
+) -> list[tuple[int | None, bytes, str]]:
+    """The parts of a message that no target gets, in order: line, raw document, reason.
+
+    They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
+    """
+    rows = db.execute(f"{_REJECTED} LIMIT ?", (uid, MAX_REJECTED_PARTS))
+    found = [
+        (part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)
+        for _, trace, data, file, sha256, reason in rows
+    ]
+    more = (
+        db.execute(_COUNT_REJECTED, (uid,)).fetchone()[0] - MAX_REJECTED_PARTS
+        if len(found) == MAX_REJECTED_PARTS
+        else 0
+    )
+    if more > 0:
+        found.append((None, b"", f"and {more} more, which are not in this file: esb quarantine export"))
+    return found
