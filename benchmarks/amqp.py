@@ -34,7 +34,7 @@ from pamqp import commands
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
-from esb.engine import gc_tuning as garbage
+from esb.engine import process_memory
 from esb.engine.bus import open_bus
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
@@ -241,7 +241,7 @@ def main(runs: int, count: int, flight: int) -> None:
 
 def part(kind: str, url: str, count: int, flight: int) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    garbage.tune_gc()
+    process_memory.tune_gc()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         took = runner.run({"bare": bare, "client": bare_client, "bus": bus}[kind](url, count, flight))
     usage = os.times()

@@ -21,7 +21,7 @@ import uvloop
 from esb import Incoming
 from esb.config.loader import load
 from esb.engine.bus import open_bus
-from esb.engine.gc_tuning import tune_gc
+from esb.engine.process_memory import tune_gc
 from esb.plugin.registry import load_plugins
 
 CONFIG = """

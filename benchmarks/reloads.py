@@ -22,7 +22,7 @@ from workloads import CONFIG, ORDER, ROUTE
 from esb.cli.run import SWITCH_INTERVAL_S
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
-from esb.engine.gc_tuning import building_config, tune_gc
+from esb.engine.process_memory import building_config, tune_gc
 from esb.engine.reload import switch_config
 from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins

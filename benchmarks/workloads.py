@@ -22,7 +22,7 @@ from group_commit import GroupCommit
 
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
-from esb.engine.gc_tuning import tune_gc
+from esb.engine.process_memory import tune_gc
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.plugin.interfaces import Incoming

@@ -34,7 +34,7 @@ from esb.config.locations import data_folder, find_config, rejection_reason, sav
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.config.rules import check_rules, find_rules
 from esb.config.tools.describe import describe_inputs
-from esb.engine import free_memory, gc_tuning
+from esb.engine import process_memory
 from esb.engine.bus import Bus, open_bus
 from esb.engine.cluster import Workers
 from esb.engine.store.config_changes import read_history
@@ -287,8 +287,8 @@ async def _run_bus(
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         await _wait_for_sources(bus, stopping)
-        gc_tuning.tune_gc()
-        free_memory.release_large_blocks_at_once()
+        process_memory.tune_gc()
+        process_memory.release_large_blocks_at_once()
         label = f"{config.file} for {config.environment}" if config.environment else config.file
         log.info(
             "bus %s is running with %s (configuration %s), admin API at %s",

@@ -28,7 +28,6 @@ from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.engine.delivery.outbox_relay import OutboxRelay
 from esb.engine.format_notes import FormatNotes
-from esb.engine.free_memory import release_free_memory
 from esb.engine.inbound import Inbound
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
@@ -37,6 +36,7 @@ from esb.engine.maintenance import Job, Maintenance, check_clock
 from esb.engine.metrics import Counters, NullCounters
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
+from esb.engine.process_memory import release_free_memory
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply

@@ -18,10 +18,10 @@ from esb.config.tools.hot_reload_rules import find_restart_problems, same_source
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import policies_of, replies_of
-from esb.engine.gc_tuning import building_config
 from esb.engine.ingress.source_runner import SourceState, declared_encoding, stop_sources
 from esb.engine.lane_manager import limit_backlogs
 from esb.engine.pauses import PauseState
+from esb.engine.process_memory import building_config
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
 from esb.engine.routing.reply_correlation import Senders

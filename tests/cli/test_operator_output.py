@@ -15,7 +15,7 @@ from support.waiting import block_until
 import esb.cli
 from esb.admin.endpoints import list_endpoints
 from esb.admin.request_parsing import BadRequest
-from esb.admin.store.last_messages import read_last_messages
+from esb.admin.store.part_activity import read_last_messages
 from esb.cli.config_files import load_config
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.cli.status_problems import next_command

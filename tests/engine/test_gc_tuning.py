@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from esb.engine.gc_tuning import building_config, tune_gc
+from esb.engine.process_memory import building_config, tune_gc
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
 from esb.config.loader import load
 from esb.engine.ingress.source_runner import source_id_lifetimes
-from esb.engine.store import source_ids
+from esb.engine.store import maintenance
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, write_config
 
@@ -41,7 +41,7 @@ def test_a_source_declares_a_lifetime_only_if_its_repeats_come_soon(tmp_path: Pa
 async def test_a_bus_deletes_the_ids_of_a_queue_and_its_status_reports_a_crowded_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 1)
+    monkeypatch.setattr(maintenance, "MIN_RETAINED_IDS", 1)
     route = '[route.r]\nfrom = { amqp = "amqp://127.0.0.1:1/", queue = "q" }\nto = ["erp"]\n'
     text = f'{BEGIN}retain = {{ space = "100kB" }}\n[target.erp]\nmemory = "erp"\n{route}'
     registry = load_plugins()

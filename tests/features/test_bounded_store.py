@@ -16,10 +16,9 @@ from esb.admin.request_parsing import NotFound
 from esb.admin.store import config_history, dead_letters
 from esb.config.loader import load
 from esb.engine.store import old_records
-from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan
+from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan, save_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
-from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.retention import count_used_bytes

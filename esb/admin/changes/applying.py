@@ -42,7 +42,7 @@ from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.dry_run.impact import impact_on
 from esb.dry_run.replan import load_definition
 from esb.engine.bus import Bus
-from esb.engine.gc_tuning import building_config
+from esb.engine.process_memory import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
 from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change, Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction

@@ -57,7 +57,7 @@ from esb.admin.serializers import (
     delivery_json,
     group_json,
 )
-from esb.admin.store import dead_letter_queries, dead_letters, replay, waive
+from esb.admin.store import dead_letter_queries, dead_letters, replay
 from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
 from esb.admin.store.dead_letters import ActionResult, in_whole_batches
 from esb.admin.store.message_queries import HeldQueue
@@ -250,7 +250,7 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
     if not action.why:
         raise BadRequest("a waiver needs a reason")
     _, messages = await _select_rows(control, "quarantine", selection)
-    acted = await _apply_in_batches(control, partial(waive.waive_rule, rule=rule), messages, action)
+    acted = await _apply_in_batches(control, partial(dead_letters.waive_rule, rule=rule), messages, action)
     control.wake_lanes(None)
     return {"waived": acted.count, "left": len(messages) - acted.count, "next": "esb quarantine list"}
 

@@ -14,7 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, waiting_queries
-from esb.admin.store.last_messages import read_last_messages
+from esb.admin.store.part_activity import read_last_messages
 from esb.admin.store.route_figures import read_repair_counts
 from esb.admin.store_access import Query
 from esb.config.lint.review_days import is_review_overdue

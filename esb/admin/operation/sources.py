@@ -16,7 +16,7 @@ from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_l
 from esb.admin.request_parsing import BadRequest, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
-from esb.admin.store import source_resets
+from esb.admin.store import source_positions
 from esb.admin.store.data_folder import read_worker_count
 from esb.admin.store.source_positions import read_shared_checkpoint
 from esb.config.locations import bus_data_folder
@@ -67,7 +67,7 @@ async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
 
 
 async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> str:
-    reset = await control.query(source_resets.read_reset, f"route.{name}")
+    reset = await control.query(source_positions.read_reset, f"route.{name}")
     try:
         return await _describe(control, name, spec, reset)
     except BadRequest as error:
@@ -90,7 +90,7 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
 
     def save(transaction: Transaction) -> None:
         log_action(transaction, action, f"source {name} to {position}")
-        source_resets.save_reset(transaction, f"route.{name}", reset)
+        source_positions.save_reset(transaction, f"route.{name}", reset)
 
     await control.access.commit(save)
     for state in () if control.bus is None else control.bus.inbound.sources:

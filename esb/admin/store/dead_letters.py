@@ -1,4 +1,4 @@
-"""Actions of an operator on dead letters: release, send again, edit, discard.
+"""Actions of an operator on dead letters: release, send again, edit, waive, discard.
 
 Functions of one transaction. Each writes the log of actions, and a reopened message is corrected in the accounting.
 """
@@ -11,7 +11,9 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
+from esb.config.contracts.waivers import WAIVED_KEY, broken_rules
 from esb.engine.staged.store.continuation import plan_again
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
@@ -23,6 +25,8 @@ from esb.engine.store.outbox.rows import (
     RELEASED_NOTE,
     Draft,
     add_body,
+    pack,
+    unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, NewBody
@@ -46,6 +50,23 @@ _ROUND = """INSERT INTO delivery (id, message, target, nr, round, state, due, or
 params, since) VALUES (?, ?, ?, ?, ?, 'due', ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 _BATCHES = "SELECT id, batch FROM delivery WHERE id IN (SELECT value FROM json_each(?)) AND batch <> ''"
 _MAYBE_SENT_BATCHES = f"{_BATCHES} AND state IN ('parked', 'dead') AND (maybe_sent OR crashes)"
+
+
+def waive_rule(transaction: Transaction, rows: Iterable[int], act: OperatorAction, rule: str) -> ActionResult:
+    """Plans these messages again with the current configuration; this one rule is not applied to them. Messages that
+    did not break it are left as they are."""
+    acted = ActionResult()
+    for number in rows:
+        found = transaction.db.execute("SELECT trace, source FROM message WHERE id = ?", (number,)).fetchone()
+        trace, packed_source = found or (None, None)
+        if rule not in broken_rules(unpack_values(trace)):
+            continue
+        source = dict(unpack_values(packed_source))
+        before = [item for item in source.get(WAIVED_KEY, ()) if item["rule"] != rule]
+        source[WAIVED_KEY] = [*before, {"rule": rule, "by": act.actor, "why": act.why}]
+        transaction.db.execute("UPDATE message SET source = ? WHERE id = ?", (pack(source), number))
+        acted += release_messages(transaction, (number,), replace(act, why=f"{rule}: {act.why}"))
+    return acted
 
 
 class ActionResult(Struct, frozen=True):

@@ -1,10 +1,10 @@
-"""The messages of each route since an hour, and its oldest open one. The cost does not grow with the backlog."""
+"""The counts of each route from the accounting, and its oldest open message. No cost grows with the backlog."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import closing
 
 from msgspec import Struct
@@ -21,6 +21,11 @@ from esb.engine.store.outbox.accounting import (
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.sqlite.selects import select_rows
+
+_IS_ARRIVAL = "(entry = 'accepted' OR entry IN ('made route', 'made call', 'made tap', 'made event'))"
+"""Parts, aggregates and replays are made of messages that were counted already."""
+_COUNT = f"SELECT total(n) FROM account WHERE book = 'messages' AND name = ? AND hour = ? AND {_IS_ARRIVAL}"
+_FIRST = "SELECT min(hour) FROM account WHERE book = 'messages' AND name = ?"
 
 MAX_SEARCHED_ROWS = 500
 """The rows that are searched at the head of each queue. An index by route would slow down every commit."""
@@ -51,6 +56,17 @@ _REPAIR_COUNTS = f"SELECT name, entry, sum(n) FROM account WHERE book = '{REPAIR
 _UNSAVED_COUNT = f"""SELECT coalesce(sum(n), 0) FROM account WHERE book = '{UNSAVED_BOOK}'
 AND name = coalesce(?, name) AND entry = coalesce(?, entry)
 AND hour >= coalesce(?, hour) AND hour <= coalesce(?, hour)"""
+
+
+def read_volumes(db: sqlite3.Connection, routes: Collection[str], hours: Collection[int]) -> dict[str, dict[int, int]]:
+    """The messages of each route by hour since the epoch. Hours before its first message are left out: they say
+    nothing about its usual volume."""
+    volumes = {}
+    for route in routes:
+        (first,) = db.execute(_FIRST, (route,)).fetchone()
+        known = [hour for hour in hours if first is not None and hour >= first]
+        volumes[route] = {hour: int(db.execute(_COUNT, (route, hour)).fetchone()[0]) for hour in known}
+    return volumes
 
 
 class OldestOpen(Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""Reads the positions of a source in all stores of a data folder, and its checkpoint in the files beside them."""
+"""The positions of a source in all stores of a data folder, its checkpoint in the files beside them, and its reset."""
 
 from __future__ import annotations
 
@@ -11,10 +11,23 @@ from typing import TypeVar
 
 from esb.config.sealed_files import read_sealed
 from esb.engine.store.outbox import positions
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 
 T = TypeVar("T")
+
+
+def save_reset(transaction: Transaction, source: str, reset: bytes) -> None:
+    """Saves a reset in the place of an earlier one. It is a checkpoint of its own, which the source applies when it
+    opens, so that no message in progress can overwrite it."""
+    cursor_table.save(transaction.db, source, "reset", reset)
+
+
+def read_reset(db: sqlite3.Connection, source: str) -> bytes | None:
+    """The latest reset, also if the source has applied it."""
+    return cursor_table.read(db, source, "reset")
 
 
 def read_all_positions(data: Path, source: str) -> dict[str, int]:

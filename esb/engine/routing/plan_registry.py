@@ -22,7 +22,7 @@ from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.running_config import RunningConfig
-from esb.engine.store.old_configs import save_definition
+from esb.engine.store.config_changes import save_definition
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.store import Store
 from esb.errors import ConfigError, EsbError, Problem

@@ -9,20 +9,21 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
+from itertools import compress
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
+from esb.config.sections.part_keys import keeps_all_parts
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.bad_parts import TooManyBadParts
-from esb.engine.staged.chunk_writer import ChunkWriter
 from esb.engine.staged.corrected_files import Correction, find_correction
 from esb.engine.staged.part_reader import PartReader
-from esb.engine.staged.quarantine_log import log_quarantined
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import replan, stored_message, to_progress
-from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison
+from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, work_id
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
 from esb.engine.staged.store.stages import Stage, stages_of
@@ -31,7 +32,12 @@ from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
+from esb.message.message import PROBE_HEADER
 from esb.plugin.interfaces import PlanResult
+
+MAX_NAMED_PARTS: Final = 10
+"""Parts of one chunk that get a line of their own: a wrong file has no good row."""
+_EVENT: Final = "message.quarantined"
 
 log = logging.getLogger("esb.routing")
 
@@ -50,6 +56,81 @@ UNWRAPPED_ROWS = (
     "rows are rejected. They came encrypted or signed, and are not here: esb quarantine export",
 )
 """Stands for rejected rows, which a source would write unencrypted beside the encrypted file."""
+
+
+def log_quarantined(progress: Progress) -> None:
+    """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
+    whole, parts = progress.message, [item for item in progress.made if item.state == "quarantined"]
+    for part in parts[:MAX_NAMED_PARTS]:
+        text = "a part of %s is quarantined: esb quarantine show %s"
+        log.warning(text, whole.uid, part.uid, extra=about_message(part, _EVENT))
+    if more := len(parts[MAX_NAMED_PARTS:]):
+        text = "%d more parts of %s are quarantined: esb quarantine list --route %s"
+        log.warning(text, more, whole.uid, whole.route, extra=about_message(whole, _EVENT))
+    if progress.state == "quarantined":
+        log.warning("a message is quarantined: esb quarantine show %s", whole.uid, extra=about_message(whole, _EVENT))
+
+
+class ChunkWriter:
+    """Commits chunks of planning and passes their deliveries to the lanes. Where a split keeps only undelivered parts,
+    it lets the lanes send first. A commit that has begun also ends when its caller is cancelled."""
+
+    def __init__(self, context: StageContext) -> None:
+        self._context = context
+        self._commits: defaultdict[str, set[asyncio.Future[None]]] = defaultdict(set)
+        self._sent_unsaved: dict[str, int] = {}
+
+    async def wait_for_store(self, route: str) -> None:
+        """Waits for the commits of a route, so that its parts do not pile up beyond the room of its lanes."""
+        if commits := self._commits[route]:
+            await asyncio.wait(commits)
+
+    async def commit(self, progress: Progress) -> None:
+        """Saves a chunk, then passes on its deliveries. Raises StoreError."""
+        commits = self._commits[progress.message.route]
+        commits.add(commit := asyncio.ensure_future(self._save(progress)))
+        commit.add_done_callback(commits.discard)
+        await asyncio.shield(commit)
+
+    async def commit_parts(self, planner: Planner, progress: Progress) -> None:
+        """Commits a chunk of a split. Raises StoreError."""
+        row, store = progress.message, self._context.store
+        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed:
+            await self.commit(progress)
+            return
+        progress = replace(progress, keeps_all_parts=False)
+        position = work_id(row, progress.next_index - len(progress.made))
+        if not progress.made:
+            await self.commit(progress)
+            return
+        if position in self._sent_unsaved or store.crashes.count("claim", position):
+            await self.commit(replace(progress, made=[part.as_maybe_sent() for part in progress.made]))
+        elif row.made == "source" and PROBE_HEADER not in row.headers:  # others are followed through their parts
+            await self._send_first(progress, position)
+        else:
+            await self.commit(progress)
+        store.inflight.leave(self._sent_unsaved.pop(position, 0))
+
+    async def _send_first(self, progress: Progress, position: str) -> None:
+        """Sends the chunk before its commit. Until the commit has succeeded, the journal marks it as possibly sent."""
+        context, store = self._context, self._context.store
+        with store.unsaved.open(progress.made, context.clock.now()) as chunk:
+            if not chunk.send(context.send_unsaved):
+                await self.commit(progress)
+                return
+            self._sent_unsaved[position] = store.inflight.enter("claim", position)
+            try:
+                await chunk.wait()
+            finally:
+                is_delivered = chunk.is_delivered()
+                made = [chunk.to_save(at, part) for at, part in enumerate(progress.made) if not is_delivered[at]]
+                delivered = list(compress(progress.made, is_delivered))
+                await chunk.commit(self.commit(replace(progress, made=made, delivered=delivered)))
+
+    async def _save(self, progress: Progress) -> None:
+        if rows := await self._context.store.staged.save_progress(progress):
+            self._context.store.unsaved.adopt(rows)
+            self._context.enqueue(rows)
 
 
 class Splitter:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
-from math import inf
+from math import ceil, inf
 from pathlib import Path
 from typing import Protocol
 
 from esb.clock import Clock
-from esb.engine.store import old_configs, old_records, retention, source_ids
+from esb.engine.store import config_changes, old_records, retention
 from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.outbox.accounting import HOUR_S, hour_of
+from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S, SOURCE_ID_SCOPE
+from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.retention import Pruned, RetentionTimes, WaitingParents
 from esb.engine.store.space_limit import SpaceLimit, SpaceRun
@@ -21,9 +25,23 @@ from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.migrations import last_row_numbers
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_PAGES
+from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.startup import save_clock
 from esb.engine.store.writer import Writer
 from esb.errors import EsbError
+
+MIN_RETAINED_IDS = 10_000
+"""The newest ids of each source stay. Behind a full backlog a source may take days to store one batch, and
+acknowledges none of it before."""
+PAGE_IDS = 2000
+"""Ids that one query or one transaction passes over."""
+
+_IN_PAGE = f"FROM ledger WHERE scope = '{SOURCE_ID_SCOPE}' AND key >= ? AND key < ?"
+_NEXT_PAGE = f"SELECT key {_IN_PAGE} ORDER BY key LIMIT 1 OFFSET ?"
+_HOURS = f"SELECT CAST((expires - {SOURCE_ID_LIFETIME_S}) / {HOUR_S} AS INTEGER) hour, count(*) n {_IN_PAGE} GROUP BY 1"
+
+Page = tuple[str, str]
+"""A range of keys: the first one, and the first one behind it."""
 
 PRUNE_TIME_S = 60.0
 """Seconds that one run of pruning takes at most."""
@@ -33,6 +51,57 @@ MAX_WAL_BYTES = 8 * WAL_PAGES * PAGE_BYTES
 """A WAL that has grown beyond this is emptied: some reader has kept it open for long."""
 IDLE_WAL_BYTES = 1_000_000
 """A larger WAL is emptied when no message has arrived between two runs."""
+
+
+def first_retained_hour(ids_by_hour: Mapping[int, int], lifetime_s: float, now: float) -> int | None:
+    """The hour before which the ids of a source are deleted; None when all stay.
+
+    Two more hours are kept than the lifetime has, because the first and the last may have only one id. Hours in the
+    future prove nothing: the clock was set back, or `once_for` gave the ids a longer life."""
+    hours = sorted((hour for hour in ids_by_hour if hour <= hour_of(now)), reverse=True)
+    retained_ids = 0
+    for retained_hours, hour in enumerate(hours):
+        if retained_hours >= ceil(lifetime_s / HOUR_S) + 2 and retained_ids >= MIN_RETAINED_IDS:
+            return hour + 1
+        retained_ids += ids_by_hour[hour]
+    return None
+
+
+async def delete_outlived(
+    readers: Readers, write: RunTransaction, lifetimes: Mapping[str, float], now: float
+) -> AsyncIterator[None]:
+    """Deletes the ids that have outlived the lifetime of their source. Yields after each page, so that the caller can
+    go on in a later run.
+
+    Every id is saved for 90 days. A shorter lifetime passes only in the hours in which the source stores new messages.
+    A bus that is stopped, or a source that is paused or cut off before it could acknowledge, therefore keeps its ids.
+    The hours are read from the ids themselves, so that nothing is recorded for a message.
+    """
+    for source, lifetime_s in lifetimes.items():
+        pages: list[Page] = []
+        ids_by_hour: Counter[int] = Counter()
+        begin, end = f"{source}:", f"{source};"
+        while begin != end:
+            following, counts = await readers.read(_count_page, begin, end)
+            ids_by_hour.update(counts)
+            pages.append((begin, following))
+            begin = following
+            yield
+        if (hour := first_retained_hour(ids_by_hour, lifetime_s, now)) is not None:
+            for page in pages:
+                await write(partial(_delete_before, page=page, hour=hour))
+                yield
+
+
+def _count_page(db: sqlite3.Connection, begin: str, end: str) -> tuple[str, dict[int, int]]:
+    """The key behind the page that begins here, and the number of the page's ids by the hour of their commit."""
+    (following,) = db.execute(_NEXT_PAGE, (begin, end, PAGE_IDS)).fetchone() or (end,)
+    return following, dict(select_rows(db, "hour, n", _HOURS, (begin, following)))
+
+
+def _delete_before(transaction: Transaction, page: Page, hour: int) -> None:
+    # The plus keeps SQLite from the index by expiry, which has the ids of all sources.
+    transaction.db.execute(f"DELETE {_IN_PAGE} AND +expires < ?", (*page, hour * HOUR_S + SOURCE_ID_LIFETIME_S))
 
 
 class RetentionRule(Protocol):
@@ -147,7 +216,7 @@ class StoreMaintenance:
         if abs(now - self._hourly_at) >= RARE_INTERVAL_S:
             self._hourly_at = now
             if self._id_deletion is None:
-                self._id_deletion = source_ids.delete_outlived(self._readers, self._write, id_lifetimes, now)
+                self._id_deletion = delete_outlived(self._readers, self._write, id_lifetimes, now)
             for name, item in retains.items():
                 if item.space is not None and item.space < space and name in keeps:
                     pruned += await self._prune_to_size(name, item.space, until)
@@ -187,8 +256,8 @@ class StoreMaintenance:
         accounts, size = await self._readers.read(old_records.read_accounts), old_records.CHUNK_ACCOUNTS
         for at in range(0, len(accounts), size):
             await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
-        if names := await self._readers.query(old_configs.find_outdated, seconds=PRUNE_TIME_S):
-            await self._write(partial(old_configs.delete_configs, names=names))
+        if names := await self._readers.query(config_changes.find_outdated, seconds=PRUNE_TIME_S):
+            await self._write(partial(config_changes.delete_configs, names=names))
         age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])
         before = now - age_s - (now - age_s) % old_records.ACTIONS_STEP_S
         await self._repeat(partial(old_records.delete_actions, before=before), until)

@@ -7,10 +7,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from esb.engine.store.config_changes import LOOKUP_CHANGE
+from esb.engine.store.config_changes import LOOKUP_CHANGE, RETAINED_CHANGES
 from esb.engine.store.journal_chain import read_records
 from esb.engine.store.journal_gaps import MIN_AGE_S, remove_records
-from esb.engine.store.old_configs import RETAINED_CHANGES
 from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.outbox.transaction import Transaction
 

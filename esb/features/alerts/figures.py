@@ -19,7 +19,7 @@ from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedCount, format_time
 from esb.admin.store import disk_usage
-from esb.admin.store.hourly_volume import read_volumes
+from esb.admin.store.route_figures import read_volumes
 from esb.config.model import Config, TlsOptions
 from esb.config.sections.expressions import bus_time_zone
 from esb.engine.routing.compiled_route import all_steps

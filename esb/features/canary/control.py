@@ -25,9 +25,8 @@ from esb.engine.bus import Bus
 from esb.engine.reload import Change, ChangeSteps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
-from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.config_changes import Plan, read_history, save_definition
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.transaction import Transaction

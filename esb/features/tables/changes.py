@@ -37,7 +37,7 @@ from esb.config.stored_tables import (
     version_of,
 )
 from esb.engine.bus import Bus
-from esb.engine.gc_tuning import building_config
+from esb.engine.process_memory import building_config
 from esb.engine.reload import switch_config
 from esb.engine.store.config_changes import TABLE_CHANGE
 from esb.engine.store.journal_chain import OperatorAction

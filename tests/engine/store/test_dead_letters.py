@@ -29,9 +29,9 @@ from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store_access import StoreAccess
 from esb.clock import VirtualClock
+from esb.engine.store.config_changes import save_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
-from esb.engine.store.old_configs import save_definition
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.pause_table import read_pauses

@@ -9,7 +9,7 @@ import pytest
 from support.store_builders import NOW, accept, check_books, opened, rows_of, settle
 
 from esb.admin.store import config_history
-from esb.admin.store.last_messages import LastMessage, read_last_messages
+from esb.admin.store.part_activity import LastMessage, read_last_messages
 from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.engine.store import old_records

@@ -112,11 +112,11 @@ async def test_an_idle_store_empties_its_write_ahead_log(tmp_path: Path) -> None
 
 MEASURE = """
 import asyncio, sys
-from esb.engine import free_memory
-from esb.engine.free_memory import resident_bytes
+from esb.engine import process_memory
+from esb.engine.process_memory import resident_bytes
 from esb.testing.harness import open_harness
 
-free_memory.MIN_RESIDENT_BYTES -= 15_000_000  # a harness has no admin API
+process_memory.MIN_RESIDENT_BYTES -= 15_000_000  # a harness has no admin API
 
 async def main():
     async with open_harness(sys.argv[1]) as bus:

@@ -10,8 +10,8 @@ import pytest
 from support.store_builders import NOW, accept, opened, rows_of
 
 from esb.clock import VirtualClock
-from esb.engine.store import maintenance, source_ids
-from esb.engine.store.source_ids import first_retained_hour
+from esb.engine.store import maintenance
+from esb.engine.store.maintenance import first_retained_hour
 from esb.engine.store.store import Store
 
 HOUR, DAY = 3600.0, 86400.0
@@ -21,8 +21,8 @@ LIFETIMES = {QUEUE: 6 * HOUR}
 
 @pytest.fixture
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 10)
-    monkeypatch.setattr(source_ids, "PAGE_IDS", 7)
+    monkeypatch.setattr(maintenance, "MIN_RETAINED_IDS", 10)
+    monkeypatch.setattr(maintenance, "PAGE_IDS", 7)
 
 
 async def is_known(store: Store, source_id: str, source: str = QUEUE) -> bool:

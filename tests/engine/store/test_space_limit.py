@@ -11,7 +11,7 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of
 
 from esb.clock import VirtualClock
 from esb.config.model import Retention
-from esb.engine.store import retention, source_ids, space_limit
+from esb.engine.store import maintenance, retention, space_limit
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.store import Store
 from esb.errors import EsbError
@@ -26,7 +26,7 @@ ROUTES = {"orders": Retention(), "quiet": Retention()}
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(space_limit, "PAGE_MESSAGES", 30)
-    monkeypatch.setattr(source_ids, "MIN_RETAINED_IDS", 10)
+    monkeypatch.setattr(maintenance, "MIN_RETAINED_IDS", 10)
 
 
 async def run_hours(

@@ -12,7 +12,7 @@ from support.waiting import until
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.approvals import ChangeState
 from esb.config.locations import rejection_reason
-from esb.engine.store import old_configs
+from esb.engine.store import config_changes
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary.control import start_configured
 from esb.features.canary.slot import CanarySlot
@@ -79,13 +79,13 @@ async def test_a_scheduled_draft_that_will_fail_is_a_problem_before_its_time(tmp
 
 
 async def test_configurations_that_differ_only_by_old_rows_are_deleted(tmp_path, monkeypatch):
-    monkeypatch.setattr(old_configs, "RETAINED_CHANGES", 1)
+    monkeypatch.setattr(config_changes, "RETAINED_CHANGES", 1)
     async with open_table_bus(tmp_path) as tables:
         hashes = []
         for plant in ("Ulm", "Hof", "Kiel"):
             await tables.change(code="B", plant=plant)
             hashes.append(tables.bus.config.hash)
-        assert await tables.bus.store.query(old_configs.find_outdated) == hashes[:1]
+        assert await tables.bus.store.query(config_changes.find_outdated) == hashes[:1]
 
 
 async def test_a_workbook_is_changed_and_keeps_its_owner_and_the_warning_of_the_bus(tmp_path):

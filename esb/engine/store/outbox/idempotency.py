@@ -3,8 +3,14 @@ that a repeat is never accepted twice."""
 
 from __future__ import annotations
 
+import json
+import sqlite3
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from itertools import chain, islice
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -12,19 +18,25 @@ from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
-from esb.engine.store.outbox.same_json import is_same_json, stored_body
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import Acceptance, MessageState, Stored
+from esb.engine.store.records import Acceptance, MessageState, NewBody, Stored
 from esb.engine.store.sqlite import body_table, cursor_table
+from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns
 from esb.errors import Busy, Conflict
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
+from esb.message.value_rules import with_keys
+
+MAX_COMPARED_BYTES: Final = 1_000_000
+"""Larger bodies count as different: they are compared within a transaction, for which all senders wait."""
+
+_STORED_BODY = f"SELECT {body_table.content()}, b.size FROM message m JOIN body b ON b.id = m.body WHERE m.uid = ?"
 
 SOURCE_ID_SCOPE = key_names.SOURCE_ID_SCOPE
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
-"""Seconds for which a source message id is kept, unless its source declares a lifetime (`source_ids.py`)."""
+"""Seconds for which a source message id is kept, unless its source declares a lifetime (`delete_outlived`)."""
 IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
 """The condition of the ledger's index by uid, word for word: SQLite uses the index only then. Source message ids are
 found by `message_row`."""
@@ -51,6 +63,45 @@ _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
 
 ScopedKey = tuple[str, str]
 KeyRow = tuple[str, str, bytes, str, int | None, float]
+
+
+def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
+    """The body with which a message was accepted; None when it is no longer stored."""
+    found = db.execute(_STORED_BODY, (uid,)).fetchall()
+    return next((NewBody(data=data, file=file, size=size) for data, file, size in found), None)
+
+
+def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody, *, by_value: bool = False) -> bool:
+    """Whether both bodies are JSON that differs only in the order of keys, in blanks and in escapes. `by_value`
+    allows any spelling of each value. Many senders serialise a map anew for each attempt."""
+    if first is None or max(first.size, second.size) > MAX_COMPARED_BYTES:
+        return False
+    try:
+        read = _json_by_value if by_value else _json_as_written
+        return bool(read(_read_body(db, first)) == read(_read_body(db, second)))
+    except (ValueError, ArithmeticError, RecursionError, OSError):
+        return False
+
+
+def _read_body(db: sqlite3.Connection, body: NewBody) -> bytes:
+    if body.file is None:
+        return body.data or b""
+    _, _, database = db.execute("PRAGMA database_list").fetchone()
+    return body_file_of(Path(database).parent, body.file).read()
+
+
+def _json_by_value(body: bytes) -> Any:
+    return with_keys(json.loads(body, parse_float=Decimal))
+
+
+def _json_as_written(body: bytes) -> Any:
+    """Numbers keep their digits, as bytes, so that none is rounded or equals a text or a boolean."""
+    return json.loads(
+        body,
+        parse_int=str.encode,
+        parse_float=str.encode,
+        object_pairs_hook=lambda pairs: tuple(sorted(pairs, key=itemgetter(0))),
+    )
 
 
 def key_scope(route: str, caller: str) -> str:

@@ -40,7 +40,7 @@ from esb import (
     Unauthorized,
     Unavailable,
 )
-from esb.admin.store import source_resets
+from esb.admin.store import source_positions
 from esb.cli import esb
 from esb.engine import standalone
 from esb.features.cluster.nodes.leases import NodePlacement
@@ -218,7 +218,7 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
                 SOURCE.position(options, checkpoint, reset.replace(b'"id": "3"', wrong))
         with pytest.raises(ValueError, match=r"belongs to t\.id"):
             SOURCE.position(options_of(SOURCE, **login(db, table="u", growing="id")), checkpoint, None)
-        await store.write(lambda transaction: source_resets.save_reset(transaction, "route.rows", reset))
+        await store.write(lambda transaction: source_positions.save_reset(transaction, "route.rows", reset))
         await restart(bus)
         await restart(bus)
         assert taken(bus) == [2, 3, 3, 10, 10]

@@ -50,7 +50,7 @@ MEASURE = """
 import asyncio, re
 from support.open_codecs import xml_codec
 from lxml import etree
-from esb.engine.free_memory import release_free_memory, resident_bytes
+from esb.engine.process_memory import release_free_memory, resident_bytes
 body = b"<a><b>" + b'<l n="1"><s>A1</s><q>12</q><p>1.50</p></l> ' * 100_000 + b"</b></a>"
 before = resident_bytes()
 xml_codec().decode(body)

@@ -1,12 +1,18 @@
-"""Returns free memory to the system. The C library keeps small blocks for ever, for example after a large XML document,
-and from SQLite's cache."""
+"""The memory of a process that runs a bus: settings of the garbage collector, and the return of free memory.
+
+A full collection over a configuration of 500 routes holds the event loop for 0.4 s and frees nothing. The C library
+keeps small blocks for ever, for example after a large XML document, and from SQLite's cache.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import ctypes
+import gc
 import mmap
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +22,10 @@ MAPPED_BYTES: Final = 1024 * 1024
 """A larger block has pages of its own, which return to the system when it is freed."""
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+
+GC_THRESHOLDS = (20_000, 20, 20)
+"""Allocations between two collections, and their ratio for older generations. With Python's default of 700, collecting
+costs a tenth of the time of each message."""
 
 
 def release_large_blocks_at_once() -> None:
@@ -39,3 +49,26 @@ def resident_bytes() -> int:
         return int(Path("/proc/self/statm").read_bytes().split()[1]) * mmap.PAGESIZE
     except OSError:
         return 0
+
+
+def tune_gc() -> None:
+    """Excludes all objects of the start from collection, and collects less often."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
+
+
+@contextmanager
+def building_config() -> Iterator[None]:
+    """Excludes the objects that are created in the block from collection, unless it raises. Does nothing in a process
+    without `tune_gc`."""
+    if gc.get_threshold() != GC_THRESHOLDS:
+        yield
+        return
+    gc.collect(1)  # Collect first: freeze() would keep this garbage for ever.
+    gc.disable()
+    try:
+        yield
+        gc.freeze()
+    finally:
+        gc.enable()
