@@ -21,7 +21,8 @@ from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, Com
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.store.records import NewDelivery, OpenMessage
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.records import NewDelivery
 from esb.errors import Closing, counted
 from esb.message.config_format import describe_difference
 from esb.message.ids import new_uid

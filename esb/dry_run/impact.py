@@ -21,9 +21,10 @@ from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.routing.previews import previewing
 from esb.engine.staged.store.open_messages import messages_with_answers, read_newest
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.reader import open_reader
-from esb.engine.store.records import NewDelivery, OpenMessage
+from esb.engine.store.records import NewDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.errors import BodyDamaged, NotReady
 from esb.message.delivery_marks import planned_values

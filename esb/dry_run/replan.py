@@ -28,8 +28,8 @@ from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.request_protocol import StepRequests, UnknownReplies, WaitingMessage
 from esb.engine.staged.resume import decisions_of, message_at_stage, read_body, replan, step_index, stored_message
 from esb.engine.staged.sequential_requests import SequentialRequests
-from esb.engine.staged.store.stages import Stage
-from esb.engine.store.records import NewBody, NewDelivery, NewMessage, OpenMessage
+from esb.engine.staged.store.stages import OpenMessage, Stage
+from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.config_format import noting_differences_apart
 from esb.plugin.interfaces import Codec

@@ -25,10 +25,11 @@ from esb.dry_run.impact import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.staged.store.open_messages import messages_with_answers
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries
-from esb.engine.store.records import NewDelivery, OpenMessage, StoredDelivery
+from esb.engine.store.records import NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.errors import BodyDamaged, NotReady
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values

@@ -13,8 +13,9 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import replan
 from esb.engine.staged.store.open_messages import message_with_answers
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.stored_variables import stored_variables
-from esb.engine.store.records import NewBody, OpenMessage
+from esb.engine.store.records import NewBody
 from esb.errors import MessageError, NotReady
 from esb.message.message import Headers, Message, hops_of
 

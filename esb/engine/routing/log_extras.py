@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from esb.engine.store.records import NewMessage, OpenMessage, StoredDelivery
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.message.message import Message
 
 

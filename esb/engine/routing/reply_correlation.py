@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import ReplySpec
+from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage, Progress
+from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer, requested_route

@@ -17,7 +17,8 @@ from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, is_reformatted
 from esb.engine.staged.store import faulty_files
 from esb.engine.staged.store.faulty_files import FaultyFile, split_digests
-from esb.engine.store.records import DuplicatePolicy, NewMessage, OpenMessage, file_name
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.records import DuplicatePolicy, NewMessage, file_name
 from esb.engine.store.store import Store
 from esb.errors import MessageError
 from esb.message.causes import Cause

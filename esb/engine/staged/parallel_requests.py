@@ -12,8 +12,9 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.request_protocol import UnknownReplies, WaitingMessage, request_fingerprint
 from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
+from esb.engine.staged.store.stages import Progress
 from esb.engine.staged.store.step_requests import RequestState, RequestTurn
-from esb.engine.store.records import FIRST_REQUEST_NR, NewDelivery, NewMessage, Progress, has_unplanned
+from esb.engine.store.records import FIRST_REQUEST_NR, NewDelivery, NewMessage, has_unplanned
 from esb.errors import MessageError
 from esb.message.delivery_marks import REQUEST_ID_KEY
 from esb.plugin.remote_steps import Answer, Question, requested_route

@@ -20,8 +20,9 @@ from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
 from esb.engine.staged.store.faulty_files import DIGEST_BYTES
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.stored_variables import source_with_variables
-from esb.engine.store.records import NewBody, NewMessage, OpenMessage, file_name
+from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.errors import DecodeError, MessageError
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType

@@ -25,10 +25,10 @@ from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import step_requests
 from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import Stage, stages_of
+from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, stages_of
 from esb.engine.staged.store.step_requests import RequestState, RequestTurn, StepPlace
 from esb.engine.store.outbox.accounting import ENDED_STATES
-from esb.engine.store.records import OpenMessage, Progress, StoredDelivery, has_unplanned
+from esb.engine.store.records import StoredDelivery, has_unplanned
 from esb.errors import MessageError, StoreError
 from esb.message.causes import Cause
 

@@ -18,9 +18,9 @@ from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.decimal_marks import with_marks
-from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.store.stages import OpenMessage, Progress, Stage
 from esb.engine.staged.stored_variables import stored_variables
-from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress
+from esb.engine.store.records import NewBody, NewMessage
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded, Headers, Message, hops_of
 from esb.plugin.interfaces import Codec, HeadedCodec

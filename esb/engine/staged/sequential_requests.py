@@ -11,9 +11,10 @@ from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.request_protocol import UnknownReplies, WaitingMessage, request_fingerprint
 from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
 from esb.engine.staged.store.sequential_requests import RequestSequence, SequenceState
+from esb.engine.staged.store.stages import Progress
 from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journeys import delivery_id
-from esb.engine.store.records import FIRST_REQUEST_NR, Progress
+from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.errors import MessageError, describe
 from esb.message.message import Message
 from esb.plugin.remote_steps import Answer, Question, requested_route

@@ -26,10 +26,10 @@ from esb.engine.staged.resume import replan, stored_message, to_progress
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, work_id
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
-from esb.engine.staged.store.stages import Stage, stages_of
+from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile, Stage, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.rows import pack, unpack_values
-from esb.engine.store.records import NewBody, NewMessage, OpenMessage, Progress, SplitFile, file_name
+from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.message import PROBE_HEADER

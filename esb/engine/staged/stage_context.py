@@ -12,8 +12,8 @@ from msgspec import Struct
 from esb.clock import Clock
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.store.open_messages import read_staged
-from esb.engine.staged.store.stages import Stage, StageKind
-from esb.engine.store.records import OpenMessage, Progress, StoredDelivery
+from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, StageKind
+from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved

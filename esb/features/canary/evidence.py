@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from esb.config.policies.canary_limits import MIN_MESSAGES, DeliveryCounts, Evidence, merge_evidence
 from esb.dry_run.impact import ComparedMessage, DifferenceKind, Impact, ImpactComparison
 from esb.dry_run.replan import Replanner
-from esb.engine.store.records import OpenMessage
+from esb.engine.staged.store.stages import OpenMessage
 
 MAX_COMPARISONS: Final = 1000
 """Newest comparisons that count. Older good results must not hide new errors."""

@@ -16,9 +16,9 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.sender import Result
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept
-from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.store.stages import OpenMessage, Stage
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import Acceptance, OpenMessage, StoredDelivery
+from esb.engine.store.records import Acceptance, StoredDelivery
 from esb.errors import EsbError
 from esb.features.tracing.otlp_tracer import TRACE_HEADERS, Span, Tracer
 from esb.plugin.interfaces import Accepted, Incoming

@@ -10,10 +10,11 @@ from support import held_items
 from support.store_builders import NOW, accept, check_books, delivery, message, opened, rows_of, settle, state_of
 
 from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.engine_queries import message_state, read_due
-from esb.engine.store.records import NewMessage, OpenMessage, Progress
+from esb.engine.store.records import NewMessage
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import derived_uid

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.staged.store import faulty_files, final_answers, part_keys
-from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.store.stages import Progress, Stage
 from esb.engine.store.outbox import idempotency, ordering, repairs, unsaved_counts
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import (
@@ -27,7 +27,7 @@ from esb.engine.store.outbox.rows import (
     unpack_keys,
 )
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
-from esb.engine.store.records import NewBody, NewMessage, Progress, StoredDelivery
+from esb.engine.store.records import NewBody, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.errors import StoreError, counted
 

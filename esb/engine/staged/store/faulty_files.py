@@ -11,13 +11,13 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.staged.store.part_keys import change_held
+from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.encryption.key_names import scope_forms, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import OpenMessage, Progress, SplitFile
 from esb.engine.store.sqlite.selects import select_value
 
 DIGEST_BYTES = 8

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.store.stages import Progress, Stage
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.outbox.idempotency import (
@@ -24,7 +24,7 @@ from esb.engine.store.outbox.idempotency import (
 )
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import MessageState, NewMessage, PartKey, Progress, file_name
+from esb.engine.store.records import MessageState, NewMessage, PartKey, file_name
 from esb.engine.store.sqlite.selects import Columns
 from esb.message.causes import Cause
 

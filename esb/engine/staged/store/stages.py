@@ -1,12 +1,26 @@
-"""The stage of a message whose planning is not finished. It is stored as the text `kind` or `kind:detail`."""
+"""A message whose planning is not finished, with its progress and its stage.
+
+The stage is stored as the text `kind` or `kind:detail`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Literal, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, cast
 
-from esb.engine.store.records import NewMessage
+from msgspec import Struct
+
+from esb.engine.store.records import (
+    BusinessKeys,
+    MessageOrigin,
+    MessageState,
+    NewDelivery,
+    NewMessage,
+    PartKey,
+)
+from esb.engine.store.sqlite.body_file import BodyFile
+from esb.message.causes import Cause
+from esb.plugin.remote_steps import Answer
 
 StageKind = Literal["", "release", "key", "plan", "taken", "conflict", "split", "parts", "fold", "fold-here", "remote"]
 """Empty: planning is finished. `release`: an operator has released the message. `key`: other nodes are asked for
@@ -44,3 +58,83 @@ def stages_of(messages: Iterable[NewMessage]) -> set[str]:
         if new.made_messages:
             stages |= stages_of(new.made_messages)
     return stages
+
+
+class SplitFile(Struct, frozen=True, kw_only=True):
+    """A file whose split has ended. `digests` has one short digest for each part. `corrects` is the uid of an earlier
+    file that it repeats as a whole; `replaced` are the rows of the quarantined messages that it corrects. `resembles`
+    is the uid of an earlier file because of which all its rows are parked. A faulty file has `likenesses` and `cells`,
+    by which its rows are recognised in another format."""
+
+    name: str
+    digests: bytes
+    lifetime_s: float
+    corrects: str = ""
+    replaced: Sequence[int] = ()
+    resembles: str = ""
+    likenesses: bytes = b""
+    cells: Sequence[list[tuple[bytes, bytes]]] = ()
+
+
+class OpenMessage(Struct, frozen=True, kw_only=True):
+    """A message whose planning is not finished (`stage`), or that is planned again after its release. `answers` are
+    those that its steps have had, by step and target. `recorded` are all answers that it and its parts have had, by the
+    marks of the requests; filled only on demand."""
+
+    row: int
+    uid: str
+    made: MessageOrigin
+    route: str
+    caller: str
+    accepted_at: float
+    stage: str
+    headers: Mapping[str, str]
+    source: Mapping[str, Any]
+    config_hash: str
+    body: bytes | None
+    body_file: BodyFile | None
+    media: str
+    size: int
+    parts_done: int = 0
+    parent: str | None = None
+    part: int | None = None
+    last: bool = False
+    trace: bytes = b""
+    answers: Mapping[int, Mapping[str, Answer]] = {}
+    recorded: Mapping[bytes, Answer] = {}
+    body_sha256: bytes | None = None
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """One chunk of planning on an open message: the parts (or the finished plan), and the new state of the message."""
+
+    message: OpenMessage
+    made: Sequence[NewMessage] = ()
+    delivered: Sequence[NewMessage] = ()
+    """Further parts, which all their targets have already. They are only counted."""
+    deliveries: Sequence[NewDelivery] = ()
+    """The message's own deliveries, when it is planned after its commit."""
+    stage: str = ""
+    next_index: int = 0
+    """The parent's position."""
+    state: MessageState = "open"
+    """"open" continues the planning. Any other state ends it: "split" when parts were made, or the state of a plan."""
+    reason: str = ""
+    cause: Cause = ""
+    gathered_into: str = ""
+    """The uid of the message that its group will make."""
+    trace: bytes | None = None
+    stays_open: bool = False
+    """Nothing is left to plan, but other messages decide when this one continues."""
+    keys: BusinessKeys = {}
+    """The business keys of a message that was planned again."""
+    part_key: PartKey | None = None
+    """The idempotency key of a part that was planned again."""
+    shares_keys: bool = False
+    """Other nodes may own the keys of parts."""
+    has_part_keys: bool = False
+    keeps_all_parts: bool = True
+    config_hash: str = ""  # the configuration that planned it again, and continues at its stage
+    file: SplitFile | None = None
+    """Set when the split of a file ends."""
+    answer: Answer | None = None

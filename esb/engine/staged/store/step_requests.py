@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from esb.engine.staged.store import final_answers, sequential_requests
 from esb.engine.staged.store.continuation import commit_progress
 from esb.engine.staged.store.sequential_requests import AnswerRow, RequestRow
-from esb.engine.staged.store.stages import Stage
+from esb.engine.staged.store.stages import OpenMessage, Progress, Stage
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import FIRST_REQUEST_NR, OpenMessage, Progress, StoredDelivery
+from esb.engine.store.records import FIRST_REQUEST_NR, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
