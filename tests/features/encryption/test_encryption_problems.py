@@ -41,7 +41,7 @@ async def test_a_changed_secret_is_a_problem_until_the_store_has_its_key(tmp_pat
         ):
             encrypting("", tmp_path, *keys)
             assert (await reasons(bus)).startswith(words)
-    assert key_watcher.replace(WAIT, "start the bus") in " ".join((await command(tmp_path, "status")).split())
+    assert rotation.replace(WAIT, "start the bus") in " ".join((await command(tmp_path, "status")).split())
 
 
 async def test_temporary_files_in_the_data_folder_are_a_problem(
