@@ -21,9 +21,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
 from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, replan_waiting
 from esb.engine.store.outbox import retarget
-from esb.engine.store.records import (
-    StoredDelivery,
-)
+from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.plugin.remote_steps import requested_route
 

@@ -18,12 +18,7 @@ from esb.engine.store.outbox import accounting
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.open_checks import (
-    DATABASE_NAME,
-    connect_read_only,
-    disk_errors,
-    find_store_cipher,
-)
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only, disk_errors, find_store_cipher
 from esb.engine.store.store import Store
 from esb.errors import BodyDamaged, StoreCorrupt, StoreError
 

@@ -11,12 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.model import Config
-from esb.engine.store.config_changes import (
-    MOVED_TARGETS,
-    Change,
-    Plan,
-    read_history,
-)
+from esb.engine.store.config_changes import MOVED_TARGETS, Change, Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, append_record
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table

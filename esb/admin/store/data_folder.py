@@ -6,11 +6,7 @@ import os
 from pathlib import Path
 
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import (
-    DATABASE_NAME,
-    check_store_keys,
-    find_store_cipher,
-)
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
 from esb.errors import StoreError
 
 SOCKET_NAME = "admin.sock"

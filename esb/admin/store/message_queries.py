@@ -12,26 +12,11 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.store.encryption.statements import any_form, opened
-from esb.engine.store.journeys import (
-    MESSAGE,
-    MessageRow,
-    delivery_id,
-    list_routes,
-    message_row,
-)
-from esb.engine.store.outbox.accounting import (
-    IS_PROBE,
-    PROBED_DELIVERIES,
-    PROBED_MESSAGES,
-)
-from esb.engine.store.outbox.engine_queries import (
-    next_due,
-)
+from esb.engine.store.journeys import MESSAGE, MessageRow, delivery_id, list_routes, message_row
+from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES
+from esb.engine.store.outbox.engine_queries import next_due
 from esb.engine.store.outbox.handed_over import count_by_target
-from esb.engine.store.outbox.rows import (
-    HELD_STATES,
-    IS_HELD,
-)
+from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
 from esb.message.value_rules import usual_spellings

@@ -10,14 +10,7 @@ from contextlib import closing
 from msgspec import Struct
 
 from esb.admin.store.message_queries import QUEUE_STATES
-from esb.engine.store.outbox.accounting import (
-    CLOSED_STATES,
-    HOUR_S,
-    IS_PROBE,
-    ORIGIN_ENTRIES,
-    PROBED_MESSAGES,
-    hour_of,
-)
+from esb.engine.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES, hour_of
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.sqlite.selects import select_rows

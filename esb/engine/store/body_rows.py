@@ -10,11 +10,7 @@ from msgspec.structs import replace
 from esb.engine.store.backlog import Backlog
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.reader import Readers
-from esb.engine.store.records import (
-    NewBody,
-    NewDelivery,
-    NewMessage,
-)
+from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.errors import StoreError

@@ -8,9 +8,7 @@ import sqlite3
 
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import (
-    StoredPause,
-)
+from esb.engine.store.records import StoredPause
 from esb.engine.store.writer import Writer
 from esb.message.causes import Cause
 

@@ -16,10 +16,7 @@ from esb.engine.store import restored_copy
 from esb.engine.store.encryption import resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import (
-    RowNumbers,
-    fingerprint,
-)
+from esb.engine.store.outbox.rows import RowNumbers, fingerprint
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightJournal, decode_row, encode_key

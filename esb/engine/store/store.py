@@ -25,14 +25,7 @@ from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.pause_table import PauseTable
 from esb.engine.store.reader import Readers
-from esb.engine.store.records import (
-    Acceptance,
-    NewMessage,
-    SenderStatus,
-    Settlement,
-    SettlementResult,
-    Stored,
-)
+from esb.engine.store.records import Acceptance, NewMessage, SenderStatus, Settlement, SettlementResult, Stored
 from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.body_files import BodyFiles

@@ -12,13 +12,7 @@ from msgspec.structs import replace
 from esb.engine.staged.store.stages import OpenMessage, Stage, StageKind, is_at_step
 from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers
 from esb.engine.store.outbox.accounting import IS_PROBE
-from esb.engine.store.outbox.rows import (
-    HAS_RECIPIENTS,
-    Row,
-    part_line,
-    unpack_texts,
-    unpack_values,
-)
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns

@@ -10,15 +10,10 @@ from esb.clock import Clock
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationCommit
 from esb.engine.staged.store.continuation import commit_progress, draft_ahead
-from esb.engine.staged.store.open_messages import (
-    open_messages,
-    rejected_parts,
-)
+from esb.engine.staged.store.open_messages import open_messages, rejected_parts
 from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
-from esb.engine.store.outbox.rows import (
-    RowNumbers,
-)
+from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles

@@ -10,14 +10,7 @@ from typing import Any, Literal, NamedTuple, cast
 
 from msgspec import Struct
 
-from esb.engine.store.records import (
-    BusinessKeys,
-    MessageOrigin,
-    MessageState,
-    NewDelivery,
-    NewMessage,
-    PartKey,
-)
+from esb.engine.store.records import BusinessKeys, MessageOrigin, MessageState, NewDelivery, NewMessage, PartKey
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.causes import Cause
 from esb.plugin.remote_steps import Answer

@@ -8,9 +8,7 @@ from contextlib import closing
 from typing import Protocol
 
 from esb.engine.staged.store.step_requests import read_sender_answer
-from esb.engine.store.outbox.rows import (
-    HAS_RECIPIENTS,
-)
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value

@@ -12,14 +12,7 @@ from esb.engine.staged.store import replies, responses, step_requests
 from esb.engine.store.encryption.sealing import cipher_of, run_sealed
 from esb.engine.store.outbox import idempotency, ordering, positions, sent_records
 from esb.engine.store.outbox.accounting import HOUR_S, WAITING_STATES
-from esb.engine.store.outbox.rows import (
-    END_SEVERITY,
-    ENDED_IN_PLANNING,
-    STATE_BY_SEVERITY,
-    Draft,
-    fingerprint,
-    pack,
-)
+from esb.engine.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_BY_SEVERITY, Draft, fingerprint, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import (
     AWAITED_ORIGINS,

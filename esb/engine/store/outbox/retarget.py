@@ -6,9 +6,7 @@ from __future__ import annotations
 import sqlite3
 
 from esb.engine.store.outbox import lifecycle, ordering
-from esb.engine.store.outbox.rows import (
-    fingerprint,
-)
+from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import is_slip
 

@@ -8,9 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.engine.store.sqlite.open_checks import (
-    DATABASE_NAME,
-)
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 
 def find_stores(data: Path) -> dict[int, Path]:
