@@ -13,7 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from esb.admin.api.addresses import admin_addresses, short_socket_path
-from esb.admin.endpoints import list_endpoints
+from esb.admin.endpoints import find_endpoint
 from esb.cli import offline_store
 from esb.cli.config_files import load_config
 from esb.clock import SystemClock
@@ -76,9 +76,7 @@ async def test_the_handler_of_a_stopped_bus_gets_a_request_of_its_type(
     async def echo(control: Any, request: Any) -> Any:
         return request
 
-    monkeypatch.setattr(
-        offline_store, "list_endpoints", lambda: [replace(item, handler=echo) for item in list_endpoints()]
-    )
+    monkeypatch.setattr(offline_store, "find_endpoint", lambda *key: replace(find_endpoint(*key), handler=echo))
     async with open_store(config.data_folder, clock=SystemClock()):
         pass
     assert await offline_store.call_stores(config, method, path, given) == parsed

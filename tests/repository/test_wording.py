@@ -75,6 +75,9 @@ FIXED_NAMES = {
     "esb/features/page/configuration.py": {"table"},
     "esb/features/replay/requests.py": {"table"},
     "esb/admin/request_types.py": {"table", "unheard"},
+    # Keys in the JSON of commands
+    "esb/cli/send.py": {"said"},
+    "esb/features/replay/commands.py": {"not_kept"},
     # Names of tomlkit
     "esb/testing/config_tests/generated_faults.py": {"InlineTable", "Table", "inline_table", "table"},
 }
