@@ -10,9 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.payload_audit import VIEW_ACTION, describe_view, has_payloads
 from esb.admin.access.refusal_journal import REQUEST_REFUSED
-from esb.admin.api.merge_responses import (
-    merge_stores,
-)
+from esb.admin.api.merge_responses import merge_stores
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.operation.backup import BackedUp, describe_backup, parse_folder

@@ -8,9 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TypedDict
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes import approvals
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypedDict
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.dry_run.impact import DifferenceKind
 from esb.redaction import hide_quoted
 

@@ -7,9 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final, NotRequired, TypedDict
 
-from esb.admin.api.merge_rules import (
-    Cursors,
-)
+from esb.admin.api.merge_rules import Cursors
 from esb.errors import counted
 
 MAX_EXAMPLES: Final = 5

@@ -14,12 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import masking_redactor
-from esb.admin.api.merge_rules import (
-    Cursors,
-    NewestFirst,
-    OldestFirst,
-    SortedBy,
-)
+from esb.admin.api.merge_rules import Cursors, NewestFirst, OldestFirst, SortedBy
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails

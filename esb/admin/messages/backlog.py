@@ -9,12 +9,7 @@ from typing import Any, NotRequired, TypedDict
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    NewestFirst,
-    OldestFirst,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, NewestFirst, OldestFirst
 from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, explain_delivery, explain_unplanned
 from esb.admin.request_parsing import parse_limit, parse_only_routes
 from esb.admin.request_types import WaitingRequest

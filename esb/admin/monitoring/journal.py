@@ -7,9 +7,7 @@ from typing import Literal, TypedDict
 import msgspec
 from msgspec import Struct
 
-from esb.admin.api.merge_rules import (
-    LastEvents,
-)
+from esb.admin.api.merge_rules import LastEvents
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_time
 from esb.admin.request_types import JournalRequest

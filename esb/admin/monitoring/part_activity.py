@@ -5,11 +5,7 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import masking_redactor
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    LastEvents,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, LastEvents
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import details_reader
 from esb.admin.messages.waiting_reasons import last_error_text

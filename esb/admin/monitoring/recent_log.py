@@ -9,9 +9,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, TypedDict
 
-from esb.admin.api.merge_rules import (
-    LastEvents,
-)
+from esb.admin.api.merge_rules import LastEvents
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.system_view import process_name
 from esb.admin.request_parsing import parse_limit

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-)
+from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
 from esb.config.model import Config, TopicSpec

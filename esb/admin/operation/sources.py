@@ -8,9 +8,7 @@ from uuid import uuid4
 import msgspec
 
 from esb.admin.access.redactor import NO_RIGHT, Redactor
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, check_name, parse_action

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-)
+from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time

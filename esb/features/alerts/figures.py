@@ -11,9 +11,7 @@ from typing import Final, TypedDict
 
 import msgspec
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from esb.admin.changes.applying import (
-    apply_config,
-)
+from esb.admin.changes.applying import apply_config
 from esb.admin.changes.approvals import NotApproved, check_approved
 from esb.engine.bus import Bus
 from esb.engine.store.config_changes import Plan

@@ -6,10 +6,7 @@ from typing import Final, NotRequired, TypedDict
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
-from esb.admin.request_types import (
-    ActionWithReason,
-    Limited,
-)
+from esb.admin.request_types import ActionWithReason, Limited
 from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction

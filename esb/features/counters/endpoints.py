@@ -7,10 +7,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
-from esb.admin.request_types import (
-    ActionWithReason,
-    NoParameters,
-)
+from esb.admin.request_types import ActionWithReason, NoParameters
 from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.admin.store.data_folder import is_only_store
 from esb.engine.store.counter_guards import is_owner

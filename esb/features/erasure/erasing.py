@@ -11,9 +11,7 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action

@@ -8,9 +8,7 @@ from typing import Final, TypedDict
 
 from msgspec.structs import replace
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import NoParameters

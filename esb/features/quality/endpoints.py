@@ -7,9 +7,7 @@ from typing import Final, TypedDict
 
 from esb.admin.access.own_entries import of_routes
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action

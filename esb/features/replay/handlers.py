@@ -11,12 +11,7 @@ from typing import Annotated, Any, Final, TypedDict, TypeVar, get_args
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    Latest,
-    OldestFirst,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, Latest, OldestFirst
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import MAX_ROWS

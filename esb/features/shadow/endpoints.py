@@ -9,19 +9,12 @@ from itertools import groupby
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
-from esb.admin.api.merge_rules import (
-    Earliest,
-    Identity,
-    Latest,
-)
+from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.monitoring.status import ComparisonCounts
 from esb.admin.request_parsing import check_name, parse_action
-from esb.admin.request_types import (
-    TargetAction,
-    Withholding,
-)
+from esb.admin.request_types import TargetAction, Withholding
 from esb.admin.serializers import Forgotten, format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
-from esb.admin.api.merge_rules import (
-    Identity,
-)
+from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.serializers import TargetWaiting
 

@@ -11,9 +11,7 @@ from typing import Final, Literal, TypedDict
 import msgspec
 
 from esb.admin.api.members import Members
-from esb.admin.api.merge_rules import (
-    Latest,
-)
+from esb.admin.api.merge_rules import Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, parse_limit
