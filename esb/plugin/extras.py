@@ -12,13 +12,13 @@ from typing import Final
 EXTRAS: Final = {
     "avro": ("cramjam>=2.11", "fastavro>=1.14"),
     "aws": ("aiobotocore>=3.7",),
-    "ftp": ("aioftp>=0.26",),
+    "ftp": ("aioftp>=0.26.3",),
     "kafka": ("confluent-kafka>=2.12",),
     "ldap": ("ldap3>=2.9.1",),
     "mail": ("aiosmtpd>=1.4.3", "aiosmtplib>=4"),
     "mariadb": ("asyncmy>=0.3",),
     "mqtt": ("paho-mqtt>=2.2",),
-    "ntlm": ("pyspnego>=0.11",),
+    "ntlm": ("pyspnego>=0.11.1",),
     "odbc": ("pyodbc>=5.2",),
     "otel": (
         "opentelemetry-exporter-otlp-proto-http>=1.38", "opentelemetry-sdk>=1.38", "requests>=2.32.5", "urllib3>=2",
