@@ -31,6 +31,7 @@ from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
 from esb.config.model import Right, UserSpec
 from esb.errors import ConfigError, Rejected
+from esb.features.replay.endpoints import SEE_REPLAY
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -225,7 +226,7 @@ async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageB
 async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bus: PageBus) -> None:
     """Only a response that the store limits to the named routes may pass as it is."""
     limited = (scopes.SEE_SELECTION, scopes.SEE_MESSAGE, scopes.SEE_EXPLANATION, scopes.SEE_TRACE)
-    limited += (scopes.SEE_REPLAY, scopes.SEE_OWN_TARGET)
+    limited += (SEE_REPLAY, scopes.SEE_OWN_TARGET)
     control = create_control_bus(bus.harness.bus)
     request = {"within": "shop", "scope": "target", "name": "archive", "target": "shop-erp", "route": "shop", "ids": []}
     for endpoint in (item for item in list_endpoints() if item.method == "GET" and item.scope not in (None, *limited)):

@@ -104,7 +104,7 @@ async def test_the_first_such_message_makes_one_problem_and_one_line_in_the_log(
         assert "(format 1: 2; format 2: 2.5)" in line and '[[waive]] at = "route.orders.do.1.differs"' in line
         assert "sender" not in line
         assert [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING] == [line[2:]]
-        [shown] = list_page_problems(status, {"failing": []}, {})
+        [shown] = list_page_problems(status, [], {})
         assert (shown.severity, shown.command) == ("attention", f"esb explain {first.id}")
         assert [route["name"] for route in shown.routes] == ["orders"]
         assert (await read_readiness(create_control_bus(bus.bus), {}))["state"] == "ready"
@@ -151,7 +151,7 @@ async def test_the_number_of_problems_is_bounded() -> None:
         status = await status_of(bus)
         assert len(status["problems"]) == MAX_FORMAT_PROBLEMS
         assert len(bus.bus.format_notes.list_open()) == len(bus.bus.services.format.noted) == MAX_NOTES
-        assert len({item.id for item in list_page_problems(status, {"failing": []}, {})}) == MAX_FORMAT_PROBLEMS
+        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_FORMAT_PROBLEMS
 
 
 async def test_explain_names_the_difference_and_makes_no_problem() -> None:
