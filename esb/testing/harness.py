@@ -35,9 +35,8 @@ from esb.plugin.registry import Registry, load_plugins
 Answer = str | int | Exception | Reply | Receipt | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0
 """The longest time that `settled` waits, in real seconds."""
-IDLE_CHECKS, LOOP_TURNS = 3, 5
-"""`settled` returns after IDLE_CHECKS checks in a row find the bus idle, with LOOP_TURNS turns of the event loop
-between two checks."""
+IDLE_TURNS, IDLE_POLLS = 16, 7
+"""`settled` returns when the bus is idle in so many turns of the event loop in a row, or at so many polls."""
 RARE_MAINTENANCE_S = 3600.0
 """Seconds between two maintenance runs in tests where only the outcome of messages counts."""
 
@@ -251,12 +250,10 @@ class Harness:
         """Returns when the bus is idle: all deliveries that remain wait for a time or for an operator. Raises
         TimeoutError."""
         idle_checks, until = 0, time.monotonic() + SETTLE_TIMEOUT_S
-        await asyncio.sleep(0)
-        while idle_checks < IDLE_CHECKS:
+        while idle_checks < (IDLE_POLLS if self._poll_s else IDLE_TURNS):
+            await asyncio.sleep(self._poll_s if idle_checks else 0)
             if self.is_idle:
                 idle_checks += 1
-                for _ in range(2 if self._poll_s else LOOP_TURNS):
-                    await asyncio.sleep(self._poll_s)
             elif time.monotonic() > until:
                 raise TimeoutError("the bus has not finished its work")
             else:

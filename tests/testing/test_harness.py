@@ -7,7 +7,7 @@ import threading
 
 import pytest
 from support.small_configs import BEGIN
-from support.waiting import TIMEOUT_S, until
+from support.waiting import TIMEOUT_S, block_thread, until
 
 from esb.testing.harness import open_harness
 
@@ -33,3 +33,17 @@ async def test_a_bus_is_not_idle_until_a_read_has_ended_even_with_an_error(is_fo
         await harness.settled()
         assert not was_idle
         assert isinstance(read.exception(), LookupError)
+
+
+async def test_a_read_that_begins_while_the_bus_settles_is_waited_for() -> None:
+    async with open_harness(CONFIG) as harness:
+
+        async def read_after(turns: int) -> None:
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await harness.bus.store.read(lambda db: block_thread(0.01))
+
+        for turns in range(15):
+            read = asyncio.ensure_future(read_after(turns))
+            await harness.settled()
+            assert read.done(), turns
