@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 
 import pytest
+from packaging.requirements import Requirement
 from support.paths import ROOT
 
 from esb.plugin.extras import EXTRAS, install_hint
@@ -15,6 +17,13 @@ def test_the_hints_have_the_libraries_and_bounds_of_pyproject() -> None:
     declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     for_developers = {"build", "test", "site", "dev"}
     assert {name: tuple(items) for name, items in declared.items() if name not in for_developers} == EXTRAS
+
+
+def test_the_lock_of_the_lowest_versions_has_each_library_within_its_bounds() -> None:
+    pins = dict(re.findall(r"(?m)^([\w-]+)==(\S+)", (ROOT / ".ci" / "requirements-lowest.lock").read_text()))
+    core = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    needed = [Requirement(text) for texts in (core, *EXTRAS.values()) for text in texts]
+    assert [item for item in needed if pins.get(item.name, "0") not in item.specifier] == [], "run: make lock"
 
 
 def test_every_shipped_component_needs_only_extras() -> None:
