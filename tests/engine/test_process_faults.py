@@ -12,7 +12,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 from aiohttp import web
-from support.bus_process import ESB, BusProcess, Peer
+from support import forked
+from support.bus_process import BusProcess, Peer
 from support.faulty_bus import (
     FILES,
     ORDERS,
@@ -258,7 +259,7 @@ async def test_a_crash_at_an_fdatasync_loses_nothing_that_was_acknowledged(tmp_p
 
 def asked(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
     """The output of a command in this folder."""
-    return subprocess.run([*ESB, *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run([*forked.esb(), *words], cwd=folder, capture_output=True, text=True, timeout=60, check=False)
 
 
 async def test_a_broken_file_on_disk_does_not_keep_commands_from_the_running_bus(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 
 import aiohttp
 import pytest
+from support import forked
 from support.bus_process import ESB, BusProcess, Peer
 from support.faulty_bus import (
     ORDERS,
@@ -207,14 +208,16 @@ async def test_a_bus_whose_output_is_closed_keeps_routing(tmp_path: Path) -> Non
         (tmp_path / "away").mkdir()
         (tmp_path / "away" / "one.txt").write_text("from a file")
         await until(lambda: b"from a file" in taken(tmp_path), "files too")
-        second = subprocess.run([*ESB, "pause", "orders", "--reason", "night"], cwd=tmp_path, capture_output=True)
+        second = subprocess.run(
+            [*forked.esb(), "pause", "orders", "--reason", "night"], cwd=tmp_path, capture_output=True
+        )
         assert second.returncode in (0, 2)
         _, status = await running_bus.ask("/status")
         assert status["log_lines_lost"] > 0, "what could not be written is counted"
         _, metrics = await running_bus.ask("/metrics")
         (figure,) = [line for line in metrics.splitlines() if line.startswith("esb_log_lines_lost ")]
         assert float(figure.split()[1]) >= status["log_lines_lost"]
-        output = subprocess.run([*ESB, "status"], cwd=tmp_path, capture_output=True, text=True)
+        output = subprocess.run([*forked.esb(), "status"], cwd=tmp_path, capture_output=True, text=True)
         assert "log lines were lost" in output.stdout
         assert running_bus.stop() == 0
 

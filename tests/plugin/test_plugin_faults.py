@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support import forked
 from support.bus_process import ESB, BusProcess, is_open
 from support.faulty_bus import FILES, ORDERS, OUT, comes_to, ended, make, post, running, sums, taken
 from support.paths import SUPPORT
@@ -183,7 +184,7 @@ async def test_removing_a_target_or_a_route_loses_no_waiting_message(tmp_path: P
     (tmp_path / "routes.toml").write_text(mended)
     async with running(running_bus, port):
         released = await asyncio.to_thread(
-            subprocess.run, [*ESB, "parked", "release", "--all"], cwd=tmp_path, capture_output=True, text=True
+            subprocess.run, [*forked.esb(), "parked", "release", "--all"], cwd=tmp_path, capture_output=True, text=True
         )
         assert released.returncode == 0, released.stderr
         await until(lambda: taken(tmp_path, "mended") == [b"waits"], "it is delivered with its bytes")

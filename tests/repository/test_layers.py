@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.paths import ROOT
+from support.source_trees import parse_source, walk_statements
 
 from esb.hooks import list_features
 
@@ -69,12 +70,12 @@ def module_name(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-TREES = {
-    module_name(path): ast.parse(path.read_text())
-    for top in ("esb", "plugins")
-    for path in sorted((ROOT / top).rglob("*.py"))
-}
-CORE = {name: tree for name, tree in TREES.items() if name.startswith("esb.")}
+@cache
+def trees_of(prefix: str = "") -> dict[str, ast.Module]:
+    """The trees of the modules whose names begin so."""
+    return {name: tree for path, tree in parse_source().items() if (name := module_name(path)).startswith(prefix)}
+
+
 FEATURES = sorted(path.parent.name for path in (ROOT / "esb" / "features").glob("*/__init__.py"))
 JOINING = {"esb.hooks", "esb.admin", *(f"esb.features.{name}" for name in FEATURES)}
 """The hooks and their implementations. Every command may load them, so they import only types before they are called."""
@@ -84,7 +85,7 @@ JOINING = {"esb.hooks", "esb.admin", *(f"esb.features.{name}" for name in FEATUR
 def imports(tree: ast.AST) -> list[tuple[str, int]]:
     """Every imported module of ours, or name in it, with its line."""
     found = []
-    for node in ast.walk(tree):
+    for node in walk_statements(tree):
         if isinstance(node, ast.Import):
             found += [(alias.name, node.lineno) for alias in node.names]
         elif isinstance(node, ast.ImportFrom) and node.module:
@@ -120,7 +121,7 @@ def feature_of(name: str) -> str:
 
 def inside_functions(module: str, tree: ast.AST) -> list[str]:
     """Every import of esb inside a function. The command line may import late, so that it starts quickly."""
-    functions = [node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
+    functions = [node for node in walk_statements(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
     return [
         f"{module}:{line} imports {name} inside {function.name}"
         for function in functions
@@ -141,27 +142,29 @@ def circle(trees: dict[str, ast.AST]) -> list[str]:
 
 
 def test_every_package_has_a_layer():
-    assert {name.split(".")[1] for name in CORE} == set(LAYER)
+    assert {name.split(".")[1] for name in trees_of("esb.")} == set(LAYER)
 
 
 def test_no_module_imports_esb_inside_a_function():
-    assert [fault for name, tree in CORE.items() for fault in inside_functions(name, tree)] == []
+    assert [fault for name, tree in trees_of("esb.").items() for fault in inside_functions(name, tree)] == []
 
 
 def test_no_module_imports_a_higher_layer():
-    assert [fault for name, tree in CORE.items() if name != "esb.hooks" for fault in upward(name, tree)] == []
+    assert [
+        fault for name, tree in trees_of("esb.").items() if name != "esb.hooks" for fault in upward(name, tree)
+    ] == []
 
 
 def test_no_modules_import_each_other_in_a_circle():
-    assert circle({name: tree for name, tree in CORE.items() if name not in JOINING}) == []
-    assert circle({name: tree for name, tree in TREES.items() if name not in CORE}) == []
+    assert circle({name: tree for name, tree in trees_of("esb.").items() if name not in JOINING}) == []
+    assert circle({name: tree for name, tree in trees_of().items() if name not in trees_of("esb.")}) == []
 
 
 def test_the_packages_of_the_engine_import_only_lower_ones():
     layer = {f"esb.engine.{name}": at for at, names in enumerate(ENGINE_LAYERS) for name in names.split()}
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in CORE.items()
+        for name, tree in trees_of("esb.").items()
         for imported, line in imports(tree)
         if layer.get(".".join(imported.split(".")[:3]), 0) > layer.get(".".join(name.split(".")[:3]), len(layer))
     ]
@@ -180,7 +183,7 @@ def test_every_folder_of_features_is_loaded_and_has_its_tests():
 
 def test_a_feature_imports_exactly_the_features_that_it_needs_and_never_in_a_circle():
     used = {name: set() for name in FEATURES}
-    for name, tree in CORE.items():
+    for name, tree in trees_of("esb.").items():
         if own := feature_of(name):
             used[own] |= {feature_of(imported) for imported, _ in imports(tree)} - {"", own}
     assert used == {name: set(getattr(import_module(f"esb.features.{name}"), "NEEDS", ())) for name in FEATURES}
@@ -189,26 +192,35 @@ def test_a_feature_imports_exactly_the_features_that_it_needs_and_never_in_a_cir
 
 @pytest.mark.parametrize("name", sorted(JOINING))
 def test_a_file_with_hooks_imports_nothing_of_esb_before_a_hook_is_called(name):
-    at_once = [node for node in CORE[name].body if isinstance(node, (ast.Import, ast.ImportFrom))]
+    at_once = [node for node in trees_of("esb.")[name].body if isinstance(node, (ast.Import, ast.ImportFrom))]
     ours = [imported for node in at_once for imported, _ in imports(node) if imported.startswith("esb")]
     assert [imported for imported in ours if not imported.startswith("esb.hooks.")] == []
 
 
 def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
-    callers = {name for name, tree in CORE.items() if any(item.startswith("esb.hooks.") for item, _ in imports(tree))}
+    callers = {
+        name
+        for name, tree in trees_of("esb.").items()
+        if any(item.startswith("esb.hooks.") for item, _ in imports(tree))
+    }
     assert {name for name in callers if name.startswith("esb.engine")} == {"esb.engine.bus", "esb.engine.reload"}
 
 
 @pytest.mark.parametrize("library", sorted(LIBRARY_OWNERS))
 def test_one_package_uses_a_heavy_library(library):
-    users = {name for name, tree in CORE.items() for imported, _ in imports(tree) if imported.split(".")[0] == library}
+    users = {
+        name
+        for name, tree in trees_of("esb.").items()
+        for imported, _ in imports(tree)
+        if imported.split(".")[0] == library
+    }
     assert [name for name in users if not name.startswith(LIBRARY_OWNERS[library])] == []
 
 
 def test_plugins_import_only_the_public_interface():
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in TREES.items()
+        for name, tree in trees_of().items()
         if name.startswith("esb_plugins")
         for imported, line in imports(tree)
         if imported.startswith("esb.") and imported.count(".") > 1
@@ -221,7 +233,7 @@ def test_the_packages_of_plugins_import_only_lower_ones():
     order = ["formats", "cloudevents", "steps", "file_kit", "adapters"]
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in TREES.items()
+        for name, tree in trees_of().items()
         if name.startswith("esb_plugins.")
         for imported, line in imports(tree)
         if imported.startswith("esb_plugins.") and order.index(imported.split(".")[1]) > order.index(name.split(".")[1])
@@ -234,7 +246,7 @@ def test_the_adapters_for_local_and_remote_files_share_only_the_kit():
     faults = [
         f"{name}:{line} imports {imported}"
         for own, other in (sides, sides[::-1])
-        for name, tree in TREES.items()
+        for name, tree in trees_of().items()
         for imported, line in imports(tree)
         if name.startswith(own) and imported.startswith(other)
     ]
@@ -243,7 +255,8 @@ def test_the_adapters_for_local_and_remote_files_share_only_the_kit():
 
 def test_loggers_are_named_by_subject():
     """A filter for `esb.delivery` goes on working when a module moves."""
-    calls = [node for tree in TREES.values() for node in ast.walk(tree) if isinstance(node, ast.Call)]
+    trees = [tree for path, tree in parse_source().items() if "getLogger" in path.read_text()]
+    calls = [node for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Call)]
     named = [call.args[0] for call in calls if ast.unparse(call.func) == "logging.getLogger" and call.args]
     assert named
     assert [name.id for name in named if isinstance(name, ast.Name) and name.id == "__name__"] == []
@@ -251,7 +264,7 @@ def test_loggers_are_named_by_subject():
 
 def test_no_adapter_names_its_component_in_a_log_line_by_hand():
     """`context.logger` does that."""
-    adapters = {name: tree for name, tree in TREES.items() if name.startswith("esb_plugins.adapters")}
+    adapters = {name: tree for name, tree in trees_of().items() if name.startswith("esb_plugins.adapters")}
     extras = [
         (name, node) for name, tree in adapters.items() for node in ast.walk(tree) if isinstance(node, ast.keyword)
     ]

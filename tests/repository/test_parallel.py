@@ -59,6 +59,8 @@ def test_a_fixture_of_the_session_outlives_a_file_and_its_error_fails_the_run(tm
 
 
 def test_a_server_is_started_again_only_when_no_other_job_is_left() -> None:
-    jobs = rabbit, plain, moto, kafka = [Job(servers=names) for names in ({"rabbitmq"}, set(), {"moto"}, {"kafka"})]
-    chosen = [choose_job(jobs[:count], {"kafka"}, {"kafka", "rabbitmq"}) for count in (4, 3, 2, 1)]
+    jobs = rabbit, plain, moto, kafka = [
+        Job(ROOT, servers=names) for names in ({"rabbitmq"}, set(), {"moto"}, {"kafka"})
+    ]
+    chosen = [choose_job(jobs[:count], {"kafka"}, {"kafka", "rabbitmq"}, set()) for count in (4, 3, 2, 1)]
     assert chosen == [kafka, moto, plain, rabbit]

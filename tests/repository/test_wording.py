@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 from support.paths import ROOT
+from support.source_trees import parse_source
 
 NO_SUBJECT = re.compile(r"(?:^|\.\s+)(?:What|Whatever|Who|Whoever|Whom|Whose|That of|Those)\b")
 """A sentence that begins with a pronoun in the place of its noun."""
@@ -84,14 +85,14 @@ FIXED_NAMES = {
 """Names that cannot change, because programs or libraries depend on them."""
 
 
-def find_riddles(source: str, *, has_tables: bool = False) -> Iterator[tuple[str, str]]:
+def find_riddles(source: str, tree: ast.AST, *, has_tables: bool = False) -> Iterator[tuple[str, str]]:
     """Yields ("sentence", text) for prose without a subject, and ("name", name) for a name with a private word."""
     texts, names = COMMENT.findall(source), set()
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(tree):
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
             texts.append(str(node.value.value).strip())
         elif not isinstance(node, ast.Constant):
-            names.update(getattr(node, field, None) for field in ("name", "id", "attr", "arg"))
+            names.update(map(vars(node).get, ("name", "id", "attr", "arg")))
     yield from (("sentence", text) for text in texts if NO_SUBJECT.search(text))
     private = PRIVATE_WORDS - {"table", "tables"} if has_tables else PRIVATE_WORDS
     for name in names - USUAL_NAMES - ROWS_AND_COLUMNS:
@@ -103,9 +104,9 @@ def find_riddles(source: str, *, has_tables: bool = False) -> Iterator[tuple[str
 def found() -> dict[str, dict[str, set[str]]]:
     """The findings by kind and file."""
     result: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
-    for path in [*(ROOT / "esb").rglob("*.py"), *(ROOT / "plugins").rglob("*.py")]:
+    for path, tree in parse_source().items():
         file = path.relative_to(ROOT).as_posix()
-        for kind, text in find_riddles(path.read_text("utf-8"), has_tables=file.startswith(FILES_WITH_TABLES)):
+        for kind, text in find_riddles(path.read_text("utf-8"), tree, has_tables=file.startswith(FILES_WITH_TABLES)):
             result[kind][file].add(text)
     return result
 
@@ -134,4 +135,4 @@ def test_only_the_fixed_names_have_a_private_word(found: dict[str, dict[str, set
     ],
 )
 def test_riddles_are_recognised(source: str, riddles: list[str]) -> None:
-    assert [kind for kind, _ in find_riddles(source)] == riddles
+    assert [kind for kind, _ in find_riddles(source, ast.parse(source))] == riddles

@@ -28,6 +28,7 @@ from support.tiers import servers_of
 class Job:
     """The tests of one file that have not ended, as indexes of `session.items`, and the shared servers they need."""
 
+    folder: Path
     tests: deque[int] = field(default_factory=deque)
     servers: set[str] = field(default_factory=set)
 
@@ -61,16 +62,21 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
 def plan_jobs(items: Sequence[pytest.Item]) -> list[Job]:
     jobs: dict[Path, Job] = {}
     for index, item in enumerate(items):
-        job = jobs.setdefault(item.path, Job())
+        job = jobs.setdefault(item.path, Job(item.path.parent))
         job.tests.append(index)
         job.servers.update(name for name in servers_of(item) if SERVERS[name].is_shared)
     return list(jobs.values())
 
 
-def choose_job(jobs: Iterable[Job], own: set[str], running: set[str]) -> Job:
+def choose_job(jobs: Iterable[Job], own: set[str], running: set[str], busy: set[Path]) -> Job:
     """The next job of a worker that has started the servers `own`. Jobs with its servers come first, then those with
-    servers that nobody has. A server is started a second time only when no other job is left."""
-    return min(jobs, key=lambda job: (bool(job.servers & running - own), not job.servers & own, not job.servers))
+    servers that nobody has. A server is started a second time only when no other job is left. The `busy` folders of
+    other workers are avoided, because the files of a folder share their late imports and their caches."""
+
+    def rank(job: Job) -> tuple[bool, ...]:
+        return bool(job.servers & (running - own)), not job.servers & own, not job.servers, job.folder in busy
+
+    return min(jobs, key=rank)
 
 
 class Dispatcher:
@@ -110,8 +116,9 @@ class Dispatcher:
 
     def _assign_job(self, worker: Worker) -> None:
         """A worker ends when its next job needs none of its servers, because idle servers cost processor time."""
-        running = {name for other in self._workers.values() if other.job for name in other.servers}
-        job = choose_job(self._jobs, worker.servers, running) if self._jobs else None
+        others = [other for other in self._workers.values() if other.job and other is not worker]
+        running, busy = {name for other in others for name in other.servers}, {other.job.folder for other in others}
+        job = choose_job(self._jobs, worker.servers, running, busy) if self._jobs else None
         worker.job = job if job and (job.servers & worker.servers or not worker.servers) else None
         if worker.job:
             self._jobs.remove(worker.job)

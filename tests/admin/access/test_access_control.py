@@ -14,7 +14,8 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
-from support.bus_process import ESB, BusProcess
+from support import forked
+from support.bus_process import BusProcess
 from support.faulty_bus import ORDERS, OUT, comes_to, make, post, running
 from support.paths import SUPPORT
 from support.ports import free_port
@@ -85,7 +86,7 @@ async def target(seen: Seen) -> AsyncIterator[str]:
 async def command(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """One `esb` command."""
     return await asyncio.to_thread(
-        subprocess.run, [*ESB, *arguments], cwd=folder, capture_output=True, text=True, timeout=120
+        subprocess.run, [*forked.esb(), *arguments], cwd=folder, capture_output=True, text=True, timeout=120
     )
 
 

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support.bus_process import ESB
+from support import forked
 from support.command_bus import CommandBus
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting, is_converted
 from support.store_builders import opened
@@ -44,7 +44,9 @@ def read_files(folder: Path) -> dict[Path, bytes]:
 def refusal(bus: CommandBus, *words: str) -> tuple[int, str]:
     """The exit code and the output in one line. `esb run` changes its process, and so gets its own."""
     if words[0] == "run":
-        done = subprocess.run([*ESB, *words], cwd=bus.folder, capture_output=True, text=True, timeout=90, check=False)
+        done = subprocess.run(
+            [*forked.esb(), *words], cwd=bus.folder, capture_output=True, text=True, timeout=90, check=False
+        )
         return done.returncode, " ".join(done.stderr.split())
     result = bus.call(*words)
     return result.exit_code, " ".join(result.output.split())

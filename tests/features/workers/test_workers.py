@@ -18,6 +18,7 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from support import forked
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.encryption import encrypting
 from support.marked_bus import marked
@@ -216,7 +217,11 @@ async def test_two_workers_share_a_port_and_their_accounts_are_merged_r19(tmp_pa
         assert sorted(body["id"] for body in arrived(crew.one)) == list(range(200))
         assert await crew.running_bus.balanced()
         stores = [path / "esb.db" for path in (tmp_path / "var" / "workers").glob("[12]")]
-        counts = [subprocess.run([*ESB, "status", "--json"], cwd=tmp_path, capture_output=True, text=True, check=True)]
+        counts = [
+            subprocess.run(
+                [*forked.esb(), "status", "--json"], cwd=tmp_path, capture_output=True, text=True, check=True
+            )
+        ]
         status = json.loads(counts[0].stdout)
         assert next(item for item in status["routes"] if item["name"] == "orders")["accepted"] == 200
         assert all(path.stat().st_size > 0 for path in stores)
@@ -231,7 +236,9 @@ async def test_two_workers_share_a_port_and_their_accounts_are_merged_r19(tmp_pa
             item["id"] for _, item in answers
         )
         assert "Computed again" in (await crew.running_bus.ask(f"/ui/messages?q={answers[7][1]['id']}"))[1]
-    done = subprocess.run([*ESB, "account", "--json"], cwd=tmp_path, capture_output=True, text=True, check=True)
+    done = subprocess.run(
+        [*forked.esb(), "account", "--json"], cwd=tmp_path, capture_output=True, text=True, check=True
+    )
     assert json.loads(done.stdout)["balanced"] is True, "also of stopped workers"
 
 
@@ -469,7 +476,7 @@ async def test_a_worker_that_does_not_answer_is_reported(tmp_path: Path) -> None
         os.kill(pid, signal.SIGSTOP)
         try:
             done = await asyncio.to_thread(
-                subprocess.run, [*ESB, "status"], cwd=tmp_path, capture_output=True, text=True, check=False
+                subprocess.run, [*forked.esb(), "status"], cwd=tmp_path, capture_output=True, text=True, check=False
             )
         finally:
             os.kill(pid, signal.SIGCONT)
