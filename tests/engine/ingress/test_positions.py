@@ -191,3 +191,22 @@ async def test_a_new_message_at_a_lower_offset_moves_the_position_back() -> None
         await acceptor(bus).many(records(range(10), partitions=2))
         await acceptor(bus).many([replace(record(offset), source_id=f"again:{offset}") for offset in (0, 1)])
         assert await positions(bus) == {"0": 1, "1": 9}
+
+
+def fail_to_notice() -> None:
+    raise OSError("the source has failed")
+
+
+async def test_an_error_behind_the_commit_of_an_ordered_batch_removes_no_stored_body() -> None:
+    batch = [replace(record(0), on_stored=fail_to_notice), record(1, text="x" * MAX_INLINE_BYTES)]
+    async with open_harness(CONFIG) as bus:
+        with pytest.raises(OSError, match="the source has failed"):
+            await acceptor(bus).many(batch)
+        assert (await delivered(bus), await positions(bus)) == ([0, 1], {"0": 1})
+
+
+async def test_an_error_behind_the_commit_of_an_unordered_batch_stays_with_its_message() -> None:
+    batch = [Incoming(body=b'{"no": 0}', on_stored=fail_to_notice), Incoming(body=b'{"no": 1}')]
+    async with open_harness(CONFIG) as bus:
+        assert kinds(await acceptor(bus).many(batch)) == [OSError, Accepted]
+        assert await delivered(bus) == [0, 1]
