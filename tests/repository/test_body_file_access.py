@@ -12,9 +12,8 @@ MAY_NAME_THE_FOLDER = {
     "esb/admin/store_access.py",
     "esb/features/workers/backup.py",
     "esb/features/workers/message_forwarding.py",
-    "esb/engine/store/__init__.py",
+    "esb/engine/store/opening.py",
     "esb/admin/store/backup.py",
-    "esb/engine/store/reader.py",
     "esb/engine/store/sqlite/body_file.py",
     "esb/testing/recordings/capture.py",
 }

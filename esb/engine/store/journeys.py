@@ -101,8 +101,8 @@ _OF_MESSAGE = Columns(f"""m.id, m.uid, m.made, m.route, m.state, m.reason, m.acc
 coalesce(b.size, 0) AS size, m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause""")
 MESSAGE = f"""SELECT {_OF_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body"""
 """The columns that `message_row` reads."""
-_OF_JOURNEY = Columns(f"""m.headers, m.source, m.caller, m.table_hash, m.trace, m.body, {body_table.content()},
-b.media, p.uid AS parent_uid, r.uid AS root_uid, m.edited""")
+_OF_JOURNEY = Columns(f"""m.headers, m.source, m.caller, m.table_hash AS config_hash, m.trace, m.body,
+{body_table.content()}, b.media, p.uid AS parent_uid, r.uid AS root_uid, m.edited""")
 _MORE = f"""SELECT {_OF_JOURNEY}
 FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
@@ -157,7 +157,7 @@ def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
         headers=unpack_texts(more.headers),
         source=unpack_values(more.source),
         caller=more.caller,
-        config_hash=more.table_hash,
+        config_hash=more.config_hash,
         trace=more.trace or b"",
         body_id=more.body,
         body=more.data,

@@ -15,7 +15,7 @@ from esb.message.causes import Cause
 log = logging.getLogger("esb.store")
 
 
-class PauseTable:
+class SavedPauses:
     """Saves the pauses of this store."""
 
     def __init__(self, writer: Writer) -> None:

@@ -23,7 +23,7 @@ from esb.engine.store.outbox.accounting import Entry
 from esb.engine.store.outbox.lifecycle import OnSettled
 from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.pause_table import PauseTable
+from esb.engine.store.pause_table import SavedPauses
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import Acceptance, NewMessage, SenderStatus, Settlement, SettlementResult, Stored
 from esb.engine.store.retention import DeleteExpired
@@ -150,7 +150,7 @@ class Store:
         """Messages whose planning goes on after their commit."""
         self.sources = SourceState(parts.writer, parts.readers)
         """The checkpoints and positions of sources."""
-        self.pauses = PauseTable(parts.writer)
+        self.pauses = SavedPauses(parts.writer)
         """Pauses that outlive a restart."""
         self.crashes = Crashes(start, parts.clock, self.write)
         """The items that were in progress when the process died."""

@@ -144,4 +144,4 @@ def test_only_one_module_names_the_content_of_bodies() -> None:
 
 def test_only_the_codec_goes_past_the_sealing() -> None:
     past = set(modules_with(r"run_sealed\(|db\.cursor\(|blobopen\("))
-    assert past == {"sealing.py", "row_conversion.py", "bulk_insert.py", "lifecycle.py"}
+    assert past == {"sealing.py", "resealing.py", "bulk_insert.py", "lifecycle.py"}
