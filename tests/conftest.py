@@ -85,6 +85,13 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     gc.enable()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def earlier_objects_frozen() -> None:
+    """Later collections skip the modules and caches that earlier files have left."""
+    gc.collect()
+    gc.freeze()
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if not CORPORA.is_dir():
         terminalreporter.line(f"the tests of public files are left out: {CORPORA} does not exist (set ESB_CORPORA)")
