@@ -42,8 +42,6 @@ _thread_state = threading.local()
 """`call` is the GuardedCall that this thread runs; `slow_code` is set by `name_if_slow`."""
 
 
-# Measures the time that counts against `step_timeout`: code computes, or blocks its thread. A pause of the whole
-# process does not count, nor the time in which other threads have the processor.
 class Times(NamedTuple):
     """Seconds on the clock, and the processor time of one thread and of the process."""
 
@@ -61,7 +59,9 @@ def counted_seconds(passed: Times, interval_s: float, limit_s: float) -> float:
 
 
 class TimeMeter:
-    """The counted seconds of one call (`used_s`). Another thread takes the samples, so that the call pays nothing."""
+    """Measures the time that counts against `step_timeout`: code computes, or blocks its thread. A pause of the whole
+    process does not count, nor the time in which other threads have the processor. The counted seconds of one call
+    (`used_s`). Another thread takes the samples, so that the call pays nothing."""
 
     __slots__ = ("_last", "used_s")
 

@@ -57,10 +57,10 @@ for _name in ("botocore", "aiobotocore"):
     logging.getLogger(_name).setLevel(logging.CRITICAL)  # they log requests with their tokens and bodies
 
 
-# Sends the requests that aiobotocore has signed. Its own transport follows a redirect to any host, with the token and
-# the body, and takes the answer from there for that of the service.
 class Transport:
-    """`send` handles the event `before-send` of a client."""
+    """Sends the requests that aiobotocore has signed. Its own transport follows a redirect to any host, with the token
+    and the body, and takes the answer from there for that of the service. `send` handles the event `before-send` of a
+    client."""
 
     def __init__(self, http: aiohttp.ClientSession, place: Place, proxy: str | None) -> None:
         self._http = http

@@ -39,7 +39,6 @@ _PROXY_REFUSALS: Final = (403, 407, 502, 503)
 _KEEP_ALIVE_TIMEOUT: Final = re.compile(r"timeout=(\d+)")
 
 
-# Opens a TLS connection through a proxy with CONNECT. The proxy sees only host and port, never the request.
 class ConnectReply(asyncio.Protocol):
     """Reads the proxy's response to CONNECT, and nothing after it."""
 
@@ -63,8 +62,9 @@ class ConnectReply(asyncio.Protocol):
 async def open_tunnel(
     reader: ConnectReply, proxy: Origin, origin: Origin, login: str, protocol: asyncio.Protocol, context: ssl.SSLContext
 ) -> None:
-    """Connects `protocol` to `origin` by TLS, through the proxy that `reader` is connected to. `login` is a header line
-    or "". Raises Unavailable when the proxy refuses, and OSError (also SSLError) when connecting fails."""
+    """Opens a TLS connection through a proxy with CONNECT. The proxy sees only host and port, never the request.
+    Connects `protocol` to `origin` by TLS, through the proxy that `reader` is connected to. `login` is a header line or
+    "". Raises Unavailable when the proxy refuses, and OSError (also SSLError) when connecting fails."""
     loop, transport = asyncio.get_running_loop(), reader.transport
     address = f"[{origin.host}]:{origin.port}" if ":" in origin.host else f"{origin.host}:{origin.port}"
     try:

@@ -54,10 +54,9 @@ CERTIFICATE_CHECK_S: Final = 3600.0
 _TOO_LARGE: Final = "552 5.3.4 The mail is too large"
 
 
-# Collects the content of a mail after the command DATA. aiosmtpd keeps each line as an object of its own, which takes
-# four times the size of the mail.
 class MailData:
-    """Keeps `max_bytes` at most. The first byte that it gets begins a line."""
+    """Collects the content of a mail after the command DATA. aiosmtpd keeps each line as an object of its own, which
+    takes four times the size of the mail. Keeps `max_bytes` at most. The first byte that it gets begins a line."""
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes

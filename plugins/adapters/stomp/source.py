@@ -122,9 +122,9 @@ class ReplyingAccept:
                 self._context.logger("stomp").warning("M781 the reply to %s was not sent: %s", accepted.id, error)
 
 
-# Asks the management of Artemis how many messages wait. STOMP itself has no such question.
 async def count_messages(options: BrokerOptions, context: Context, queue: str) -> Lag:
-    """The answer comes by a topic, so that nothing stays at the broker but its address. Raises DeliveryError."""
+    """Asks the management of Artemis how many messages wait. STOMP itself has no such question. The answer comes by a
+    topic, so that nothing stays at the broker but its address. Raises DeliveryError."""
     async with open_client(options, context) as client:
         if not is_artemis(client):
             raise Unavailable(f"{options.url} is not Artemis, and does not tell the lag", code="D941")

@@ -33,14 +33,14 @@ _MAX_RECORD_BYTES: Final = 8_000_000
 """Bytes that one record may have."""
 
 
-# Reads records that are lines of text. A line of the wrong length spoils only its own record.
 def line_end_pattern(encoding: str) -> re.Pattern[bytes]:
     """Finds the line ends of a code page. EBCDIC has a character "new line" besides the line feed."""
     return re.compile(rb"\r\n?|\n" if "\n".encode(encoding) == b"\n" else rb"\r?[\x25\x15]|\r\n")
 
 
 def split_lines(chunks: Iterable[bytes], line_end: re.Pattern[bytes], max_bytes: int) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the content and the end of each line. Raises DecodeError for a line that is too long."""
+    """Reads records that are lines of text. A line of the wrong length spoils only its own record. Yields the content
+    and the end of each line. Raises DecodeError for a line that is too long."""
     rest = b""
     for chunk in chunks:
         rest, at = rest + chunk, 0

@@ -93,9 +93,9 @@ def _composite_field(path: str) -> str:
     return "" if data_type_of(*keys[-2:]) in _SINGLE_TYPES else ".".join(keys[-2:])
 
 
-# Refuses `hl7(item, "PID-3")` for an item that is another segment. Only the message has the name of a segment.
 class CheckedHl7:
-    """The function `hl7()` of expressions."""
+    """The function `hl7()` of expressions. Refuses `hl7(item, "PID-3")` for an item that is another segment. Only the
+    message has the name of a segment."""
 
     wants_scope = True
 

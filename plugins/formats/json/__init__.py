@@ -45,9 +45,9 @@ _END_MARK = 0x1A
 """Ctrl-Z, which some programs write at the end of a file."""
 
 
-# Reads JSON Lines: one document in each line. An invalid line does not affect the lines behind it.
 def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterator[Part | BadPart]:
-    """Yields a part for each line that is not blank. `reader` reads UTF-8, `encoding` is the encoding of the stream."""
+    """Reads JSON Lines: one document in each line. An invalid line does not affect the lines behind it. Yields a part
+    for each line that is not blank. `reader` reads UTF-8, `encoding` is the encoding of the stream."""
     is_recoded = not is_utf8(encoding)
     chunks = as_declared(chunks, encoding)
     outer: dict[str, Any] = {"rows": []}

@@ -39,9 +39,6 @@ _ATTRIBUTE: Final = re.compile(r"""(?<=\s)([^\s=]++)\s*+=\s*+(?:"[^"]*+"|'[^']*+
 _STANDALONE: Final = re.compile(rb"""<\?xml [^>]*?(\sstandalone\s*=\s*["'](?:yes|no)["'])""")
 
 
-# Gives the tags and texts of an edited document the spelling that they had in its original. lxml writes `&#228;` as
-# `ä`, `<a></a>` as `<a/>`, and all quotes and line ends in one way. Each piece is only replaced by one that lxml has
-# written in the same way, so the content of the document cannot change.
 def _pieces(text: str) -> Iterator[tuple[str, str]]:
     """Yields each piece after its context: for a text that is the name of the tag before it."""
     name = ""
@@ -53,8 +50,10 @@ def _pieces(text: str) -> Iterator[tuple[str, str]]:
 
 
 def respell(edited: str, unedited: str, original: str) -> str:
-    """`edited` and `unedited` are the root element as lxml has written it after and before the changes. `original`
-    begins with the root element as it came."""
+    """Gives the tags and texts of an edited document the spelling that they had in its original. lxml writes `&#228;`
+    as `ä`, `<a></a>` as `<a/>`, and all quotes and line ends in one way. Each piece is only replaced by one that lxml
+    has written in the same way, so the content of the document cannot change. `edited` and `unedited` are the root
+    element as lxml has written it after and before the changes. `original` begins with the root element as it came."""
     if "<![CDATA[]]>" in original:  # lxml may drop it, and then the pieces would not pair
         return edited
     spellings: dict[tuple[str, str], deque[str]] = defaultdict(deque)

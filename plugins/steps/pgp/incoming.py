@@ -34,10 +34,10 @@ _BINARY_MODE: Final = "62"
 _NO_SPACE: Final = "the folder for temporary files is full; make room, or set TMPDIR"
 
 
-# Looks at the text in the packets of a message (RFC 4880, 4.2). gpg removes each CR from a body in text mode, also one
-# without LF, as between the segments of HL7. It has no option against that, and does not report it.
 def has_lone_cr(packets: IO[bytes]) -> bool:
-    """Takes packets that gpg has accepted, without armor and encryption. Raises ValueError for bad compressed data."""
+    """Looks at the text in the packets of a message (RFC 4880, 4.2). gpg removes each CR from a body in text mode, also
+    one without LF, as between the segments of HL7. It has no option against that, and does not report it. Takes packets
+    that gpg has accepted, without armor and encryption. Raises ValueError for bad compressed data."""
     last = b""
     for chunk in _text(packets):
         if _LONE_CR.search(last + chunk):

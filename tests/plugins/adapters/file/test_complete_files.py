@@ -6,7 +6,6 @@ import errno
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.file import source as unread_files
 from esb_plugins.file_kit import file_names, source_rules
 from support.dry_runs import HEAD, run_command
 from support.file_bus import file_bus
@@ -202,7 +201,7 @@ def test_unusual_names_are_allowed(pattern: str) -> None:
 
 async def test_old_files_that_no_route_reads_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source_rules, "UNREAD_AFTER_S", 0.1)
-    monkeypatch.setattr(unread_files, "SEARCH_INTERVAL_S", 0.0)
+    monkeypatch.setattr("esb_plugins.adapters.file.source.SEARCH_INTERVAL_S", 0.0)
     options = 'done", match = "*.csv", trigger = "NAME.ok"'
     async with file_bus(tmp_path, CONFIG.replace('done"', options, 1)) as bus:
         healths = bus.services.healths
@@ -218,7 +217,7 @@ async def test_old_files_that_no_route_reads_are_reported(tmp_path: Path, monkey
 
 
 async def test_returned_rows_that_keep_their_name_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unread_files, "SEARCH_INTERVAL_S", 0.0)
+    monkeypatch.setattr("esb_plugins.adapters.file.source.SEARCH_INTERVAL_S", 0.0)
     async with file_bus(tmp_path, CONFIG) as bus:
         (tmp_path / "drop" / "a.bad.csv").write_text("x")
         await until(lambda: "a.bad.csv is not read: its name ends in .bad.csv" in str(bus.services.healths))
