@@ -8,7 +8,7 @@ from typing import Any
 from esb.config.model import RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 
-_HINT = 'remove one; for two deliveries write one of them as { target = "NAME", do = [...] }'
+_DUPLICATE_HINT = 'remove one; for two deliveries write one of them as { target = "NAME", do = [...] }'
 
 
 def check_duplicate_targets(route: RouteSpec, diagnostics: Diagnostics) -> None:
@@ -41,4 +41,6 @@ def _steps(to: RecipientSpec) -> list[tuple[str, Any, str | None]]:
 
 
 def _warn(route: RouteSpec, to: RecipientSpec, message: str, diagnostics: Diagnostics) -> None:
-    diagnostics.warn(to.place, "W308", f'route "{route.name}": {message}, so it would get the message twice', _HINT)
+    diagnostics.warn(
+        to.place, "W308", f'route "{route.name}": {message}, so it would get the message twice', _DUPLICATE_HINT
+    )

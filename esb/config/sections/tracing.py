@@ -13,7 +13,7 @@ from esb.plugin.extras import install_hint
 from esb.redaction import is_login_header
 
 _PLACE: Final[Place] = ("bus", "tracing")
-_ADDRESS: Final = re.compile(r"https?://(\[[0-9a-fA-F:.]+\]|[\w.-]+)(:\d{1,5})?(/[^\s?#]*)?")
+_COLLECTOR_URL: Final = re.compile(r"https?://(\[[0-9a-fA-F:.]+\]|[\w.-]+)(:\d{1,5})?(/[^\s?#]*)?")
 _MODULES: Final = ("opentelemetry.sdk", "opentelemetry.exporter.otlp.proto.http")
 
 
@@ -22,7 +22,7 @@ def check_tracing(config: Config, diagnostics: Diagnostics) -> None:
     tracing = config.bus.tracing
     if tracing is None:
         return
-    if not _ADDRESS.fullmatch(tracing.otlp):
+    if not _COLLECTOR_URL.fullmatch(tracing.otlp):
         hint = 'write "http://HOST:4318"; a login belongs into headers'
         diagnostics.add((*_PLACE, "otlp"), "E112", "otlp is not the address of a receiver of OTLP over HTTP", hint)
     if tracing.sample > 1:

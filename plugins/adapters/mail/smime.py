@@ -13,7 +13,7 @@ _OCTETS, _OCTET_PIECES, _OID, _INTEGER, _SEQUENCE, _SET, _EXPLICIT = 0x04, 0x24,
 _CONSTRUCTED: Final = 0x20
 
 
-class _Reader:
+class _BerReader:
     """Reads BER. Programs that sign as they send write values without a length, and the content in pieces. The methods
     raise ValueError or IndexError."""
 
@@ -63,7 +63,7 @@ def is_signed_data(data: bytes) -> bool:
 
 def signed_content(data: bytes) -> bytes:
     """Raises DecodeError for signed data that is damaged or has no content."""
-    reader, content = _Reader(data), io.BytesIO()
+    reader, content = _BerReader(data), io.BytesIO()
     try:
         for tag in (_SEQUENCE, _OID, _EXPLICIT, _SEQUENCE, _INTEGER, _SET, _SEQUENCE, _OID, _EXPLICIT):
             (reader.enter if tag in (_SEQUENCE, _EXPLICIT) else reader.skip)(tag)
