@@ -41,9 +41,7 @@ from esb.message.config_format import ConfigFormat
 from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.element_text import element_text, key_text
-from esb.message.encoding import as_declared
-from esb.message.file_signatures import refuse_other_format
-from esb.message.line_encoding import LineEncoding
+from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.message import (
     BadPart,
     CaselessHeaders,

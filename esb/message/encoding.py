@@ -4,14 +4,30 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
 from typing import Final
 
 from esb.errors import DecodeError
 from esb.message.encoding_advice import advise_encoding, is_plausible
-from esb.message.file_signatures import SIGNATURE_BYTES, refuse_other_format
+
+SIGNATURE_BYTES: Final = 64
+_KINDS: Final = (
+    (rb"PK\x03\x04.{26}mimetypeapplication/vnd\.oasis", "an OpenDocument file (.ods): save it as CSV"),
+    (rb"PK\x03\x04|PK\x05\x06", "an Excel workbook (or a ZIP file): save it as CSV, read it as xlsx, or unpack it"),
+    (rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an old Excel workbook (.xls), or one with a password: save it as CSV"),
+    (rb"\x1f\x8b\x08", "packed with gzip: unpack it"),
+    (rb"BZh\d1AY&SY|\xfd7zXZ\0|\x28\xb5\x2f\xfd|7z\xbc\xaf\x27\x1c|Rar!\x1a\x07", "a packed file: unpack it"),
+    (rb"%PDF-\d", "a PDF document: ask the sender for the data as text"),
+    (rb"\x89PNG\r\n|\xff\xd8\xff[\xe0\xe1]", "a picture: ask the sender for the data as text"),
+    (rb"PAR1\x15", "a Parquet file: ask the sender for the data as text"),
+    (rb"Obj\x01", 'an Avro file: write read = "avro"'),
+)
+_SIGNATURE: Final = re.compile(b"|".join(b"(%b)" % pattern for pattern, _ in _KINDS), re.DOTALL)
+
+_WRONG_BYTE: Final = re.compile("[\udc80-\udcff]")
+"""The error handler "surrogateescape" keeps a byte that is not in the encoding as such a character."""
 
 _BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF32_LE: "utf-32",  # before the mark of UTF-16, which is a prefix of it
@@ -41,6 +57,53 @@ _WINDOWS_ENCODINGS: Final = {
     "iso8859-9": "1254", "iso8859-8": "1255", "iso8859-6": "1256", "iso8859-13": "1257",
 }  # fmt: skip
 """The encoding of Windows that is often called by the name of one of ISO-8859."""
+
+
+def refuse_other_format(start: bytes) -> None:
+    """Recognises files that are not text by their first bytes, so that the error can name their type. Raises
+    DecodeError when a file that begins with these bytes is a workbook, an archive or the like."""
+    found = _SIGNATURE.match(start)
+    if found is not None and found.lastindex:
+        raise DecodeError(f"this is {_KINDS[found.lastindex - 1][1]}", code="M210", offset=0)
+
+
+class LineEncoding:
+    """Checks the encoding of a file line by line, so that a wrong byte rejects one row and not the rest of the file.
+    Its chunks pass through `watch`; `find_fault` judges each line."""
+
+    def __init__(self, encoding: str) -> None:
+        self._encoding = encoding
+        self._is_utf8 = encoding.startswith("utf-8")
+        self._has_utf8_letters = False
+        self._chunk = b""
+        self._advice = ""
+
+    def watch(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """The chunks as `as_declared` gives them. Raises DecodeError only for a fault of the whole file."""
+        for chunk in as_declared(chunks, self._encoding, by_line=True):
+            if self._is_utf8 and not self._has_utf8_letters and not chunk.isascii():
+                self._has_utf8_letters = not chunk.decode("utf-8-sig", "ignore").isascii()
+                self._chunk = chunk
+            yield chunk
+
+    def has_fault(self, lines: Sequence[str]) -> bool:
+        """Whether `find_fault` finds a fault in one of these lines."""
+        if _WRONG_BYTE.search("".join(lines)):
+            return True
+        return not self._is_utf8 and any(self.find_fault(line, 0) for line in lines if not line.isascii())
+
+    def find_fault(self, text: str, line: int) -> str:
+        """The encoding fault of a line that was decoded with "surrogateescape"; else ""."""
+        found = _WRONG_BYTE.search(text)
+        if found is None:
+            return "" if self._is_utf8 else find_misread_line(text, self._encoding, line)
+        fault = f"line {line} is not {self._encoding} (character {found.start() + 1} of the line)"
+        if self._has_utf8_letters:
+            return f"{fault}; other letters are: the file has letters of two encodings, save it as UTF-8"
+        if not self._is_utf8:
+            return fault
+        self._advice = self._advice or advise_encoding(text.encode("utf-8", "surrogateescape") + b" " + self._chunk)
+        return f"{fault}; correct the letter, or {self._advice}"
 
 
 def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:

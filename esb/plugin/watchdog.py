@@ -60,8 +60,8 @@ def counted_seconds(passed: Times, interval_s: float, limit_s: float) -> float:
 
 class TimeMeter:
     """Measures the time that counts against `step_timeout`: code computes, or blocks its thread. A pause of the whole
-    process does not count, nor the time in which other threads have the processor. The counted seconds of one call
-    (`used_s`). Another thread takes the samples, so that the call pays nothing."""
+    process does not count, nor the time in which other threads have the processor. `used_s` has the seconds of one
+    call. Another thread takes the samples, so that the call pays nothing."""
 
     __slots__ = ("_last", "used_s")
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.amqp.incoming import media_type_of
+from esb_plugins.adapters.http.client import unpack
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.response_content import parse_body
-from esb_plugins.adapters.http.unpacking import unpack
+from esb_plugins.adapters.http.outcome import parse_body
 from support.file_bus import file_bus
 from support.http_peer import ask
 from support.open_codecs import json_codec, xml_codec

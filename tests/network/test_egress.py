@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.soap.sample import WSDL
+from esb_plugins.adapters.soap.peers import WSDL
 from support.bus_process import BusProcess
 from support.dry_runs import run_command
 from support.http_peer import answer, peer

@@ -86,12 +86,12 @@ class Driver:
 
 @pytest.fixture
 def short_limit(monkeypatch):
-    monkeypatch.setattr("esb.plugin.component_thread.INTERRUPT_AFTER_S", 0.05)
+    monkeypatch.setattr("esb.plugin.blocking_adapter.INTERRUPT_AFTER_S", 0.05)
 
 
 @pytest.fixture
 def long_limit(monkeypatch):
-    monkeypatch.setattr("esb.plugin.component_thread.INTERRUPT_AFTER_S", 600.0)
+    monkeypatch.setattr("esb.plugin.blocking_adapter.INTERRUPT_AFTER_S", 600.0)
 
 
 def delivery(body=b""):
@@ -337,7 +337,7 @@ async def test_a_source_finishes_its_work_after_the_flag_and_is_closed_only_then
 
 
 async def test_a_source_that_knows_no_flag_is_interrupted_after_the_limit_and_closed_then(tmp_path, monkeypatch):
-    monkeypatch.setattr("esb.plugin.component_thread.INTERRUPT_AFTER_S", 0.2)
+    monkeypatch.setattr("esb.plugin.blocking_adapter.INTERRUPT_AFTER_S", 0.2)
     times = []
 
     def work(context, accept):

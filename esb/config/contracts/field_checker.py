@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from esb.config.contracts.contract import field_path, has_cells
 from esb.config.contracts.fast_check import IsValid, compile_check
-from esb.config.contracts.field_lines import FieldPath, Found, ValueFinder
 from esb.config.contracts.field_list import Field, FieldLine, FieldList, Rule, Severity
 from esb.config.contracts.unused_lines import UnusedLines
-from esb.config.contracts.value_check import explain_invalid
 from esb.config.contracts.value_types import Reading
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
@@ -20,14 +21,190 @@ from esb.expressions import Environment
 from esb.expressions.date_functions import DateFunctions
 from esb.expressions.repetition_codegen import body_fields
 from esb.expressions.repetitions import KEEPS_MISSING
+from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope
+from esb.message.path_choice import PathChoice
+from esb.message.positions import is_position, numbered_parts
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
 from esb.redaction import is_secret, shown
 
+_ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
+
+FieldPath = tuple[str | int, ...]
+Steps = Sequence[str | PathChoice]
+
 _HIDDEN: Final = object()
 """Stands for a value that a problem must not show."""
 _MAX_VARIANTS: Final = 32
+
+
+def explain_invalid(field: Field, value: Any, reading: Reading) -> str:
+    """Explains why a single value is invalid; "" when it is valid."""
+    is_number = field.spec.type in ("int", "decimal") or (field.spec.type is None and field.range is not None)
+    if reading.decimal_mark != "?" or not is_number or type(value) is not str:
+        return _explain(field, value, reading)
+    with_point = _explain(field, value, reading._replace(decimal_mark="") if reading.is_unclear(value) else reading)
+    is_doubtful = reading.is_unclear(value) or (with_point and "," in value)
+    if is_doubtful and bool(with_point) != bool(_explain(field, value, reading._replace(decimal_mark=","))):
+        return 'is valid with only one of the decimal marks; write decimal = "," or "." in the read step'
+    return with_point
+
+
+def _explain(field: Field, value: Any, reading: Reading) -> str:
+    spec = field.spec
+    if type(value) is dict and spec.type != "map" and not field.subfields and not reading.typed:
+        value = element_text(value)
+    try:
+        typed_value = value if spec.type is None else reading.value(spec.type, value, spec.format)
+    except ValueError:
+        return _explain_type(field, value, is_cell=bool(reading.decimal_mark) and not reading.is_changed)
+    if type(value) is dict and (field.allowed or field.range or field.length or field.pattern):
+        return "is a map, not a single value"
+    if field.allowed is not None and not _is_allowed(value, field.allowed):
+        return f"is none of the codes {spec.lookup}" if spec.lookup else f"is none of {_format_values(spec.enum)}"
+    if field.range is not None:
+        try:
+            message = field.range.explain_outside(typed_value if spec.type else reading.value("decimal", value))
+        except ValueError:
+            return "is not a number"
+        if message:
+            return message
+    if field.length is not None and (message := _check_length(field, typed_value)):
+        return message
+    if field.pattern is not None and field.pattern.search(str(value)) is None:
+        return f"does not match {spec.pattern}"
+    return ""
+
+
+def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
+    """A number or a date of a workbook looks like the text that the line asks for, so these get a correction."""
+    spec = field.spec
+    if forms := " or ".join([spec.format] if isinstance(spec.format, str) else spec.format):
+        is_date_cell = is_cell and "%Y-%m-%d" not in forms and _ISO_DAY.fullmatch(str(value))
+        hint = '; a date cell of a workbook needs "%Y-%m-%d" in format' if is_date_cell else ""
+        return f"is not a {spec.type} of the form {forms}{hint}"
+    if is_cell and spec.type == "text" and type(value) in (int, Decimal):
+        return 'is not a text; a number cell of a workbook needs "text" in types of the read'
+    return f"is not {_TYPE_NAMES[spec.type or 'text']}"
+
+
+def _is_allowed(value: Any, allowed: frozenset[Any]) -> bool:
+    """Whether a value is allowed. A number also matches the same code as a text; true does not match 1."""
+    if type(value) is bool:
+        return any(one is value for one in allowed)
+    return not isinstance(value, list) and (value in allowed or str(value) in allowed)
+
+
+def _check_length(field: Field, value: Any) -> str:
+    assert field.length is not None
+    size = len(value) if isinstance(value, (str, list)) else len(str(value))
+    unit = "items" if isinstance(value, list) else "characters"
+    excess = field.length.explain_outside(size)
+    return f"has {size} {unit}, which {excess}" if excess else ""
+
+
+def _format_values(values: tuple[Any, ...]) -> str:
+    text = ", ".join(str(value) for value in values[:8])
+    return f"{text}, ..." if len(values) > 8 else text
+
+
+_TYPE_NAMES: Final = {
+    "text": "a text",
+    "int": "a whole number",
+    "decimal": "a number",
+    "boolean": "true or false",
+    "date": "a date (2027-03-31)",
+    "timestamp": "a time with its offset (2027-03-31T12:00:00Z)",
+    "list": "a list",
+    "map": "a map",
+}
+
+
+class Found(NamedTuple):
+    """A value with its place; None when it is missing. `choice` is the choice that has fitted no item."""
+
+    path: FieldPath
+    value: Any
+    choice: str = ""
+
+
+class ValueFinder:
+    """Finds the values that the lines of a field list are about, for lines with choices and for numbered fields. A
+    value counts the same whether it came once or in a list, with or without components. `above` is the message's own
+    place."""
+
+    def __init__(self, tree: Any, rules: TreeRules, above: FieldPath = ()) -> None:
+        self._tree = tree
+        self._rules = rules
+        self._above = above
+        self._segments: dict[str, list[Found]] = defaultdict(list)
+        if rules.numbered:
+            self._add_segments(tree, above)
+
+    def _add_segments(self, tree: Any, path: FieldPath) -> None:
+        """Lists the segments by name, also those that are members of another."""
+        for name, value in tree.items() if type(tree) is dict else ():
+            if type(value) in (dict, list) and self._is_segment(name):
+                for item in items_of(Found((*path, name), value)):
+                    self._segments[name].append(item)
+                    self._add_segments(item.value, item.path)
+
+    def _is_segment(self, name: Any) -> bool:
+        is_name = type(name) is str and not is_position(name)
+        return is_name and self._rules.of_message is not None and self._rules.of_message(name)
+
+    def find(self, steps: Steps) -> list[list[Found]]:
+        """The items at a path, in one list for each owner that is present."""
+        owners = [items_of(Found(self._above, self._tree))]
+        for depth, step in enumerate(steps):
+            if isinstance(step, PathChoice):
+                owners = [self._chosen(items, step) for items in owners]
+            elif not depth and step in self._segments:
+                owners = [self._segments[step]]
+            else:
+                owners = [self._field(item, step) for items in owners for item in items if self.is_present(item)]
+        return owners
+
+    def is_present(self, found: Found) -> bool:
+        """Whether there is a value. In a format of texts an empty one is missing."""
+        return found.value is not None and (self._rules.typed or found.value != "")
+
+    def _field(self, owner: Found, name: str) -> list[Found]:
+        fields = numbered_parts(owner.value) if self._rules.numbered and is_position(name) else owner.value
+        return items_of(Found((*owner.path, name), fields.get(name) if type(fields) is dict else None))
+
+    def _chosen(self, items: list[Found], choice: PathChoice) -> list[Found]:
+        chosen = [items[at] for at in choice.chosen([item.value for item in items], numbered=self._rules.numbered)]
+        path = items[0].path
+        missing = Found(path[:-1] if path and type(path[-1]) is int else path, None, f"[{choice.text}]")
+        return [item for item in chosen if self.is_present(item)] or [missing]
+
+    def unknown_fields(self, paths: Iterable[tuple[str, ...]]) -> Iterator[FieldPath]:
+        """The places of the segments and numbered fields that none of the paths names."""
+        below: dict[tuple[str, ...], set[str]] = defaultdict(set)
+        for keys in paths:
+            for depth, key in enumerate(keys):
+                below[keys[:depth]].add(key)
+        for keys, names in below.items():
+            if not keys:
+                yield from ((*self._above, name) for name in self._top_names() if name not in names)
+                continue
+            for item in (item for items in self.find(keys) for item in items):
+                parts = numbered_parts(item.value)
+                numbers = filter(is_position, parts) if type(parts) is dict else ()
+                yield from ((*item.path, number) for number in numbers if number not in names)
+
+    def _top_names(self) -> Iterable[str]:
+        own = [name for name, value in self._tree.items() if value != []] if type(self._tree) is dict else []
+        return dict.fromkeys([*own, *self._segments])
+
+
+def items_of(found: Found) -> list[Found]:
+    """The items of a list, or the value as its only item. An empty list is one missing value."""
+    if type(found.value) is not list:
+        return [found]
+    return [Found((*found.path, at), item) for at, item in enumerate(found.value)] or [Found(found.path, None)]
 
 
 class FieldChecker:

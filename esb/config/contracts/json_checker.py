@@ -38,8 +38,8 @@ def has_limit_for_texts(schema: Any) -> bool:
 
 
 def readings_of(tree: Any, decimal_mark: str) -> list[Any]:
-    """Lets the limits of a JSON Schema hold for the cells of a table. By the standard they pass every text. The tree
-    with numbers in place of their texts, once for each mark that the file may have."""
+    """Lets the limits of a JSON Schema hold for the cells of a table. By the standard they pass every text. Returns the
+    tree with numbers in place of their texts, once for each mark that the file may have."""
     return [_with_numbers(tree, mark) for mark in _MARKS.get(decimal_mark, (".",))]
 
 

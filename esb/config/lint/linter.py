@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.dead_cases import CaseReachability
-from esb.config.lint.duplicate_targets import check_duplicate_targets
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
@@ -19,6 +18,7 @@ from esb.config.lint.replies import ReplyRules
 from esb.config.lint.spelt_values import check_spelt_values
 from esb.config.lint.targets import (
     check_conflict_status,
+    check_duplicate_targets,
     check_packed_bodies,
     check_responses,
     check_send_times,

@@ -14,10 +14,9 @@ from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Optional, Program
 from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
-from esb.expressions.fields_read import root_of
 from esb.expressions.functions import Function
 from esb.expressions.invariants import ITEM_VARIABLES, InvariantParts, keep_result
-from esb.expressions.program import EvaluateFunction, build_function
+from esb.expressions.program import EvaluateFunction, build_function, root_of
 from esb.expressions.repetition_codegen import item_origin, known_origins
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
 from esb.expressions.tree_access import unwrap_optional

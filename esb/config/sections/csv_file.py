@@ -17,9 +17,8 @@ from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.errors import DecodeError, OptionError, Problem
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
-from esb.message.encoding import as_declared
+from esb.message.encoding import as_declared, refuse_other_format
 from esb.message.encoding_advice import advise_encoding
-from esb.message.file_signatures import refuse_other_format
 from esb.message.scalar_format import spell_number
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import table_extra, table_reader

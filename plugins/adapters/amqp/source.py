@@ -16,8 +16,7 @@ from esb_plugins.adapters.amqp.connection import (
 )
 from esb_plugins.adapters.amqp.methods import BindQueue, Consume, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
-from esb_plugins.adapters.amqp.redelivery import UnacknowledgedMessages
-from esb_plugins.adapters.amqp.session import QueueSession
+from esb_plugins.adapters.amqp.session import QueueSession, UnacknowledgedMessages
 from msgspec import Struct
 from pamqp import commands
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Final, Literal
+import asyncio
+import sys
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from typing import Any, Final, Literal
 
-from esb_plugins.adapters.command.peers import target_peer
 from esb_plugins.adapters.command.process import (
     ProgramKilled,
     ProgramLimits,
@@ -29,13 +30,27 @@ from esb import (
     Rejected,
     Reply,
     Sample,
+    Script,
     Secret,
     Size,
     Template,
     Throttled,
     Unauthorized,
     Unavailable,
+    serve_streams,
 )
+
+_PROGRAM: Final = """
+import os, socket, sys
+with socket.create_connection(sys.argv[1].split(":")) as peer:
+    peer.sendall(sys.stdin.buffer.read())
+    peer.shutdown(socket.SHUT_WR)
+    print("logged in with", os.environ["PASSWORD"], file=sys.stderr)
+    code = peer.recv(1)
+sys.exit(code[0]) if code else os.kill(os.getpid(), 9)
+"""
+"""Passes its input to the peer, and ends with the exit code that it gets. Without one it is killed."""
+_CODE_OF_MOVE: Final = {"yes": b"\0", "no": b"\1", "later": bytes([75]), "close": b""}
 
 OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent", "unknown"]
 _ERROR_TYPES: Final[Mapping[str, type[DeliveryError]]] = {
@@ -47,6 +62,20 @@ _ERROR_TYPES: Final[Mapping[str, type[DeliveryError]]] = {
 }
 _DEFAULT_EXIT_CODES: Final[Mapping[str, OutcomeClass]] = {"0": "delivered", "75": "transient", "77": "auth"}
 """The meaning of exit codes in sysexits.h: 75 is a temporary failure, 77 a missing permission."""
+
+
+@asynccontextmanager
+async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    """A stand-in for the program of the target `run`, for `esb plugin check`. It ends as the script says."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if message := await reader.read():
+            if (move := script.receive(message)) == "silence":
+                await asyncio.Event().wait()
+            writer.write(_CODE_OF_MOVE[move])
+
+    async with serve_streams(serve) as address:
+        yield {"run": [sys.executable, "-IS", "-c", _PROGRAM, address], "secrets": {"PASSWORD": "secret:legacy"}}
 
 
 class RunTarget(Struct, frozen=True, forbid_unknown_fields=True):

@@ -17,8 +17,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.file import claimed_files
 from esb_plugins.adapters.file.durable_files import FileState
 from esb_plugins.adapters.file.folder_lock import FolderLock
-from esb_plugins.adapters.file.handover import Handover, split_batches
-from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
+from esb_plugins.adapters.file.handover import Handover, OutcomeFolder, split_batches
 from esb_plugins.adapters.file.peers import source_peer
 from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
 from esb_plugins.file_kit import file_names, source_rules

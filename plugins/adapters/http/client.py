@@ -21,11 +21,12 @@ from urllib.parse import urlencode
 from esb_plugins.adapters.http.address import Origin, connect_socket, parse_origin, split_url
 from esb_plugins.adapters.http.connection import ClientConnection, Response
 from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER, END_OF_HEAD
-from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Rejected, Tls, Unavailable, check_egress, unreachable
+from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, unreachable
+
+_PACKED_BEGINS: Final = (b"\x1f\x8b", b"x\x01", b"x\x9c", b"x\xda")
 
 _MAX_REPLY_BYTES = 16_384
 _STATUS = re.compile(rb"HTTP/1\.[01] +(\d{3})\b")
@@ -37,6 +38,35 @@ five seconds, and a request on a closing connection has an unknown outcome."""
 _DEFAULT_HEADERS: Final = {"user-agent": "User-Agent: esb", "accept-encoding": "Accept-Encoding: identity"}
 _PROXY_REFUSALS: Final = (403, 407, 502, 503)
 _KEEP_ALIVE_TIMEOUT: Final = re.compile(r"timeout=(\d+)")
+
+
+def unpack(response: Response, limit: int) -> Response:
+    """Returns the response with its body unpacked, if it is gzip or deflate. Some servers and caches pack for every
+    client, whatever it accepts. The response is incomplete when its packed body is, or when the unpacked one is longer
+    than `limit`. A body that is not packed stays as it is."""
+    for header in ("transfer-encoding", "content-encoding"):
+        if header in response.headers and response.body:
+            coding = response.headers[header].lower().removesuffix("chunked").strip(", \t")
+            if coding in Decompressor.CODINGS:
+                body, is_complete = _inflate(response.body, coding, limit)
+                headers = {
+                    name: text for name, text in response.headers.items() if name not in (header, "content-length")
+                }
+                response = Response(response.status, headers, body, response.is_complete and is_complete)
+    return response
+
+
+def _inflate(data: bytes, coding: str, limit: int) -> tuple[bytes, bool]:
+    """Returns at most `limit` bytes, and whether these are all."""
+    body = bytearray()
+    try:
+        for piece in Decompressor(coding).unpack([data]):
+            body += piece
+            if len(body) > limit:
+                return bytes(body[:limit]), False
+    except ValueError:
+        return (bytes(body), False) if body or data.startswith(_PACKED_BEGINS) else (data, True)
+    return bytes(body), True
 
 
 class ConnectReply(asyncio.Protocol):

@@ -36,7 +36,7 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    from esb_plugins.adapters.http.poll_position import describe_position
+    from esb_plugins.adapters.http.poller import describe_position
 
     return describe_position(options, checkpoint, reset)
 

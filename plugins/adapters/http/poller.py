@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
+import msgspec
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error
@@ -22,8 +24,7 @@ from esb_plugins.adapters.http.paging import (
     without_blanks,
 )
 from esb_plugins.adapters.http.poll_options import HttpPoll
-from esb_plugins.adapters.http.poll_position import read_progress
-from esb_plugins.adapters.http.poll_state import state_after, uses_item, went_back
+from esb_plugins.adapters.http.poll_state import kind_of, state_after, uses_item, went_back
 from esb_plugins.adapters.http.session import NtlmAuth, Session
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -45,6 +46,8 @@ from esb import (
     Throttled,
 )
 
+_decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
+
 RETRY_DELAY_S: Final = 1.0
 """Wait before items that were refused temporarily are submitted again."""
 MAX_BATCH_ITEMS: Final = 200
@@ -52,6 +55,46 @@ MAX_BATCH_ITEMS: Final = 200
 
 END_STATUSES: Final = (400, 404, 410, 416, 422)
 """Statuses with which an API refuses a page number behind the last page."""
+
+
+class Reset(msgspec.Struct, frozen=True):
+    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`, in milliseconds."""
+
+    id: str
+    at: int
+    values: dict[str, str]
+
+
+def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> Progress:
+    """Returns the position to continue from. Raises ValueError for a reset with a wrong name or value."""
+    saved = Progress(state=options.start) if checkpoint is None else msgspec.convert(_decode(checkpoint), Progress)
+    wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
+    if wanted is None or wanted.id == saved.reset[0] or wanted.at < saved.reset[1]:
+        return saved
+    known = {**dict.fromkeys(options.state), **options.start, **saved.state}
+    values = {name: _parse_value(name, text, known) for name, text in wanted.values.items()}
+    # The count goes on, because it is a part of the source message ids.
+    return Progress(count=saved.count, state={**options.start, **values}, reset=(wanted.id, wanted.at))
+
+
+def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
+    """Returns a typed text as a value of the kind that the state has."""
+    if name not in known:
+        raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
+    current, value = known[name], text
+    if isinstance(current, (int, float, Decimal)):
+        with suppress(msgspec.DecodeError):
+            value = _decode(text)
+    if (kind := kind_of(current)) and kind_of(value) != kind:
+        raise ValueError(f'{name} is a {kind} such as {current}, not "{text:.40}"')
+    return value
+
+
+def describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    """Returns the state, and the page behind the last one that had items."""
+    progress = read_progress(options, checkpoint, reset)
+    page = {"following page": progress.url} if progress.url else {}
+    return {name: str(value) for name, value in progress.state.items()} | page
 
 
 class Page(Struct, frozen=True):

@@ -8,9 +8,8 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 from weakref import WeakSet
 
-from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url
+from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
 from esb_plugins.adapters.http.connection import ClientConnection, Response
-from esb_plugins.adapters.http.unpacking import unpack
 from msgspec import Struct
 
 from esb import Context, Unauthorized

@@ -1,7 +1,8 @@
 """The source and the target `kafka`.
 
 Begin with source.py and target.py, which declare them and do not import confluent-kafka. member.py reads as a member of
-a group, from the offsets that offsets.py chooses; producer.py writes; cluster.py asks the brokers; records.py converts.
+a group, from the offsets that offsets.py chooses; publisher.py writes; cluster.py asks the brokers; records.py
+converts.
 """
 
 from __future__ import annotations

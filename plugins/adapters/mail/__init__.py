@@ -2,7 +2,7 @@
 
 options.py has the options of all three. compose.py makes a mail of a delivery, and smtp_target.py sends it. extract.py
 makes messages of a mail, for smtp_source.py and imap_source.py; inventory.py finds the parts of the mail for it, with
-mime.py, tnef.py and smime.py. The modules for SMTP need an extra, and load late.
+mime.py and tnef.py. The modules for SMTP need an extra, and load late.
 """
 
 from __future__ import annotations

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import io
 import re
 from typing import Final
 from urllib.parse import unquote
 
-from esb_plugins.adapters.mail import smime, tnef
+from esb_plugins.adapters.mail import tnef
 from esb_plugins.adapters.mail.mime import Part, parse_part, payload, split_parts, text_of
 from esb_plugins.adapters.mail.options import MailContent
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import DecodeError, one_line
+
+_SIGNED_DATA: Final = bytes.fromhex("06092a864886f70d010702")
+"""The object identifier 1.2.840.113549.1.7.2 in BER."""
+_OCTETS, _OCTET_PIECES, _OID, _INTEGER, _SEQUENCE, _SET, _EXPLICIT = 0x04, 0x24, 0x06, 0x02, 0x30, 0x31, 0xA0
+_CONSTRUCTED: Final = 0x20
 
 MAX_PARTS: Final = 1000
 MAX_DEPTH: Final = 50
@@ -25,6 +31,67 @@ _TNEF: Final = (tnef.KIND, "application/vnd.ms-tnef")
 _UNVERIFIED: Final = "it is a signature, which esb does not verify"
 _HEADER: Final = re.compile(rb"(?:\xef\xbb\xbf)?(?:From |[A-Za-z][\w-]*:)")
 _REFERENCE: Final = re.compile(r"""(?i)cid:([^\s"'<>)]+)|\bsrc\s*=\s*["']?(?!cid:)([^\s"'<>]+)""")
+
+
+class _BerReader:
+    """Reads BER. Programs that sign as they send write values without a length, and the content in pieces. The methods
+    raise ValueError or IndexError."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = memoryview(data)
+        self._at = 0
+
+    def enter(self, *tags: int) -> int | None:
+        """Moves into a value with one of the tags, or with any. Returns its end; None when it has no length."""
+        tag, size = self._data[self._at], self._data[self._at + 1]
+        self._at += 2
+        if tags and tag not in tags:
+            raise ValueError("another tag")
+        if size == 0x80 and tag & _CONSTRUCTED:
+            return None
+        if size >= 0x80:
+            self._at += size - 0x80
+            size = int.from_bytes(self._data[self._at - (size - 0x80) : self._at])
+        if self._at + size > len(self._data):
+            raise ValueError("cut off")
+        return self._at + size
+
+    def skip(self, *tags: int) -> None:
+        end = self.enter(*tags)
+        while end is None and self._has_more(end):
+            self.skip()
+        self._at = end or self._at
+
+    def copy_octets(self, output: io.BytesIO) -> None:
+        has_pieces, end = self._data[self._at] == _OCTET_PIECES, self.enter(_OCTETS, _OCTET_PIECES)
+        while has_pieces and self._has_more(end):
+            self.copy_octets(output)
+        if not has_pieces and end is not None:
+            output.write(self._data[self._at : end])
+            self._at = end
+
+    def _has_more(self, end: int | None) -> bool:
+        if end is None and bytes(self._data[self._at : self._at + 2]) == b"\0\0":
+            self._at += 2
+            return False
+        return end is None or self._at < end
+
+
+def is_signed_data(data: bytes) -> bool:
+    return data.startswith(b"\x30") and _SIGNED_DATA in data[:20]
+
+
+def signed_content(data: bytes) -> bytes:
+    """Takes the content out of the signed data of S/MIME (RFC 5652, 5), without verifying the signature. Raises
+    DecodeError for signed data that is damaged or has no content."""
+    reader, content = _BerReader(data), io.BytesIO()
+    try:
+        for tag in (_SEQUENCE, _OID, _EXPLICIT, _SEQUENCE, _INTEGER, _SET, _SEQUENCE, _OID, _EXPLICIT):
+            (reader.enter if tag in (_SEQUENCE, _EXPLICIT) else reader.skip)(tag)
+        reader.copy_octets(content)
+    except (ValueError, IndexError):
+        raise DecodeError("the signed content of the mail (S/MIME) is damaged or missing") from None
+    return content.getvalue()
 
 
 class Entry(Struct, frozen=True):
@@ -93,7 +160,7 @@ class _Walk:
         name = part.name.lower()
         if part.kind in _FORWARDED:
             return self._forwarded(part, depth)
-        if name == "smime.p7m" or (part.kind in _SMIME and not (name and parent)):
+        if name == "p7m" or (part.kind in _SMIME and not (name and parent)):
             return self._signed(part, depth)
         try:
             if (part.kind in _TNEF or name in ("winmail.dat", "win.dat")) and not self._is_named(name):
@@ -151,22 +218,22 @@ class _Walk:
 
     def _signed(self, part: Part, depth: int) -> list[Entry]:
         """A signed file, such as an invoice, is an ordinary attachment: its content has no headers."""
-        data, is_wrapper = bytes(self._open(part)), part.name.lower() in ("", "smime.p7m", "smime.p7z")
-        if not smime.is_signed_data(data):
+        data, is_wrapper = bytes(self._open(part)), part.name.lower() in ("", "p7m", "p7z")
+        if not is_signed_data(data):
             if part.kind in _SMIME and (is_wrapper or "enveloped" in part.options.get("smime-type", "").lower()):
                 raise DecodeError("the mail is encrypted or compressed by S/MIME")
             return []
-        content = smime.signed_content(data)
+        content = signed_content(data)
         inner = parse_part(content)
         if "content-type" not in inner.headers:
             return []
-        signature = Part(kind=part.kind, body=memoryview(b""), name=part.name or "smime.p7m")
+        signature = Part(kind=part.kind, body=memoryview(b""), name=part.name or "p7m")
         return [*self.entries(inner, "", depth), Entry(signature, reason=_UNVERIFIED)]
 
 
 def _no_content(part: Part, parent: str) -> str:
     """The reason why a part is neither a text nor an attachment; empty for other parts."""
-    is_signature = part.kind.endswith(("pkcs7-signature", "pgp-signature")) or part.name.lower() == "smime.p7s"
+    is_signature = part.kind.endswith(("pkcs7-signature", "pgp-signature")) or part.name.lower() == "p7s"
     if parent == "multipart/signed" and is_signature:
         return _UNVERIFIED
     if parent == "multipart/appledouble" and part.kind == "application/applefile":

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import aclosing, asynccontextmanager
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
+from itertools import count
+from pathlib import Path
 from typing import Any, Final
 
-from esb_plugins.adapters.remote_files import peers, source, target
+from esb_plugins.adapters.remote_files import source, target
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import (
     FtpOptions,
@@ -29,7 +32,68 @@ from esb_plugins.adapters.remote_files.options import (
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
 from esb_plugins.file_kit.unpacking import file_fields
 
-from esb import Component, Context, OptionError, Remote, Sample, Source, Target, Unavailable, check_egress, describe
+from esb import (
+    Component,
+    Context,
+    Move,
+    OptionError,
+    Remote,
+    Sample,
+    Script,
+    Source,
+    SourcePeer,
+    Target,
+    Unavailable,
+    Verdict,
+    check_egress,
+    describe,
+)
+
+CHECK_INTERVAL_S: Final = 0.01
+SECRET: Final = "5a3c1e0f7b9d2468ace013579bdf0246:9f8e7d6c5b4a39281706f5e4d3c2b1a0"
+"""The password. NTLM takes this form as its hashes, which the SMB server needs to sign."""
+
+OnRename = Callable[[Path], Move]
+"""Gets the file that is to be renamed, and returns the move of the server."""
+
+
+def _server(protocol: str, folder: Path, on_rename: OnRename) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    """Serves the subfolder `server`, and yields the options that lead to it."""
+    (folder / "server").mkdir()
+    if protocol == "sftp":
+        from esb_plugins.adapters.remote_files import sftp_peer
+
+        return sftp_peer.serve(folder / "server", on_rename)
+    if protocol == "smb":
+        from esb_plugins.adapters.remote_files import smb_peer
+
+        return smb_peer.serve(folder / "server", on_rename, bytes.fromhex(SECRET.partition(":")[2]))
+    from esb_plugins.adapters.remote_files import ftp_peer
+
+    return ftp_peer.serve(folder / "server", on_rename)
+
+
+def target_peer(protocol: str, script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    """A stand-in for the server, for `esb plugin check`. A file has arrived when it is renamed."""
+    return _server(protocol, script.folder, lambda path: script.receive(path.read_bytes()))
+
+
+@asynccontextmanager
+async def source_peer(protocol: str, folder: Path) -> AsyncIterator[SourcePeer]:
+    numbers = count(1)
+
+    async def send(message: bytes) -> Verdict:
+        name = f"{next(numbers)}.edi"
+        (folder / "part").write_bytes(message)
+        (folder / "part").rename(folder / "server" / name)
+        while not (folder / "server" / "done" / name).exists():
+            if (folder / "server" / "bad" / name).exists():
+                return "no"
+            await asyncio.sleep(CHECK_INTERVAL_S)
+        return "yes"
+
+    async with _server(protocol, folder, lambda path: "yes") as options:
+        yield SourcePeer({**options, "settled": "10ms", "every": "50ms"}, send)
 
 
 async def log_in(options: ServerOptions, context: Context) -> Session:
@@ -106,10 +170,10 @@ def _sample(protocol: str) -> Sample:
     return Sample(
         body=b"UNH+1+ORDERS:D:96A:UN'UNT+2+1'",
         other=b"UNH+2+ORDERS:D:96A:UN'UNT+2+2'",
-        secret=peers.SECRET,
-        target_peer=partial(peers.target_peer, protocol),
+        secret=SECRET,
+        target_peer=partial(target_peer, protocol),
         moves=("yes", "later", "silence", "close"),
-        source_peer=partial(peers.source_peer, protocol),
+        source_peer=partial(source_peer, protocol),
     )
 
 

@@ -18,12 +18,11 @@ from esb_plugins.adapters.remote_files.download import (
     measure,
     remove_stale_spools,
 )
-from esb_plugins.adapters.remote_files.handover import Handover
+from esb_plugins.adapters.remote_files.handover import Handover, StoredFiles
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
-from esb_plugins.adapters.remote_files.stored_files import StoredFiles
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.markers import Trigger

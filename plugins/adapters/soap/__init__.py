@@ -10,9 +10,8 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget, check_source, check_target, target_warnings
-from esb_plugins.adapters.soap.peers import source_peer, target_peer
+from esb_plugins.adapters.soap.peers import BODY, OTHER_BODY, SECRET, WSDL, source_peer, target_peer
 from esb_plugins.adapters.soap.route import SoapRoute
-from esb_plugins.adapters.soap.sample import BODY, OTHER_BODY, SECRET, WSDL
 from esb_plugins.adapters.soap.source import answer_closed, open_source, remove_route
 from esb_plugins.adapters.soap.target import open_target, prepare
 

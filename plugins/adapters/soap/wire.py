@@ -54,8 +54,8 @@ _PARSER: Final = Parser()
 
 
 def repair_xml(body: bytes, content_type: str) -> tuple[bytes, str]:
-    """Makes XML of a response that is nearly XML. The service has done its work, and would answer the same again. The
-    document in UTF-8, and a description of the changes to its content, or ""."""
+    """Makes XML of a response that is nearly XML. The service has done its work, and would answer the same again.
+    Returns the document in UTF-8, and a description of the changes to its content, or ""."""
     if not body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         body = body.lstrip(b" \t\r\n")
     with suppress(DecodeError):

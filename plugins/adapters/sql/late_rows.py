@@ -7,17 +7,19 @@ are counted: the store may have forgotten their ids, so a new one among them can
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.known_rows import KnownRows
-from esb_plugins.adapters.sql.pace import Pace
 from esb_plugins.adapters.sql.pages import Page, Pages, QueryTimeout, Row
 from esb_plugins.adapters.sql.position import Edge, Ledger, mark_of
 from esb_plugins.adapters.sql.tally import EMPTY, Tally, count_new, with_places
 from msgspec.structs import replace
 
 from esb import Context
+
+TIMEOUT_PAUSE_S: Final = 86400.0
 
 MAX_WATCHED_ROWS: Final = 20_000
 """When more rows are watched, half as many are kept."""
@@ -27,6 +29,38 @@ MAX_TALLIED_ROWS: Final = 200_000
 """More older rows are only counted: no new row is read while their keys are."""
 
 Take = Callable[[Sequence[Row]], Awaitable[None]]
+
+
+class Pace:
+    """Limits the share of time that a check of a source takes. Lets a quick check run with each poll, and a slow one
+    seldom: it rests `factor` times as long as it took. After a timeout it rests for a day, so that it does not keep the
+    source from reading."""
+
+    def __init__(self, context: Context, subject: str, factor: int = 30) -> None:
+        self._context = context
+        self._subject = subject
+        self._factor = factor
+        self._ended = self._pause = 0.0
+
+    @property
+    def is_due(self) -> bool:
+        return not 0 <= self._context.clock.now() - self._ended < self._pause
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        clock = self._context.clock
+        begun = clock.now()
+        try:
+            yield
+        except QueryTimeout:
+            self._ended, self._pause = clock.now(), TIMEOUT_PAUSE_S
+            self._context.logger("sql").warning(
+                "the check for %s takes too long, and is put off: give the columns of growing and key an index",
+                self._subject,
+            )
+            raise
+        self._ended = clock.now()
+        self._pause = (self._ended - begun) * self._factor
 
 
 class LateRows:

@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 from esb_plugins.adapters.sql.column_traits import same_row
 from esb_plugins.adapters.sql.database import Database
-from esb_plugins.adapters.sql.handover import hand_over
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import Page, Pages, Row, in_time
 from esb_plugins.adapters.sql.statements import where
 from msgspec import Struct
 
-from esb import Accept, Context, Rejected, Unavailable
+from esb import Accept, Context, Incoming, Rejected, Unavailable
+
+
+async def hand_over(accept: Accept, messages: Sequence[Incoming]) -> None:
+    """Returns when all messages are on disk; an invalid one is in the quarantine then. Otherwise raises the first
+    refusal. The messages that were stored are recognised when they are handed over again."""
+    for result in await accept.many(messages):
+        if isinstance(result, Exception):
+            raise result
 
 
 class Progress(Struct, frozen=True):

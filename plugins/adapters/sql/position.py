@@ -80,7 +80,7 @@ class Ledger(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Ends(Struct, frozen=True, kw_only=True):
-    """The last and the first rows at the last check of table_ends.py that found any. `rows` has the digest of each
+    """The last and the first rows at the last call of `check_ends` that found any. `rows` has the digest of each
     content by that of its place, beginning with the `highest`. `columns` is a digest of the names. `storage` and
     `removals` are the result of `Dialect.storage`. `cells` has the digests of the values outside of the key, for the
     last rows. `changed_at` is a recent time at which rows looked like other rows."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from itertools import groupby, repeat
 from operator import itemgetter
 from typing import Any, Final, Protocol
 
+import msgspec
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.body_rows import Fields
 from esb_plugins.adapters.sql.columns import Column, fit_all
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, Values
 from esb_plugins.adapters.sql.literals import literals
@@ -19,7 +20,12 @@ from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
 from msgspec.structs import replace
 
-from esb import Rejected, Unauthorized, Unavailable
+from esb import Codec, DecodeError, Rejected, Unauthorized, Unavailable
+
+MAX_JOINED_BYTES: Final = 1_000_000
+_check_syntax: Final = msgspec.json.Decoder(msgspec.Raw).decode
+
+Fields = Mapping[str, Any]
 
 MAX_LAYOUTS: Final = 16
 DELIVERY_ID: Final = "delivery_id"
@@ -32,6 +38,44 @@ BoundRow = tuple[tuple[str, ...], Values]
 """The names of columns or parameters, and their values."""
 Layout = Sequence[tuple[str, Column]]
 """Each field of a row that is written, with its column."""
+
+
+def rows_of(bodies: Sequence[bytes], json: Codec) -> list[Sequence[Fields] | Rejected]:
+    """The rows of each body, or its refusal. The codec checks small bodies much faster as the items of one array."""
+    if len(bodies) > 1 and sum(map(len, bodies)) <= MAX_JOINED_BYTES:
+        with suppress(DecodeError, ValueError, RecursionError):
+            # Two halves of a document would make a valid array too.
+            joined = b"[%b]" % b",".join(map(_check_syntax, bodies))
+            return list(map(_rows_in, json.decode(joined).tree))
+    return [_read(body, json) for body in bodies]
+
+
+def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fields] | Rejected:
+    """The rows of a request. A single value is enough for a statement that has at most one of these parameters."""
+    with suppress(DecodeError):
+        if body.lstrip()[:1] not in (b"{", b"["):
+            value = json.decode(body).tree
+            if len(names) <= 1:
+                return [dict.fromkeys(names, value)]
+            return Rejected(f"the request is one value, but there are the parameters {', '.join(names)}; send a map")
+    return _read(body, json)
+
+
+def _read(body: bytes, json: Codec) -> Sequence[Fields] | Rejected:
+    try:
+        return _rows_in(json.decode(body).tree)
+    except DecodeError as error:
+        return Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}')
+
+
+def _rows_in(tree: Any) -> Sequence[Fields] | Rejected:
+    if isinstance(tree, dict):
+        if len(tree) != 1 or not isinstance(tree.get("rows"), list):
+            return (tree,)
+        tree = tree["rows"]
+    if not isinstance(tree, list) or not all(isinstance(row, dict) for row in tree):
+        return Rejected("the body is neither an object nor a list of objects")
+    return tree
 
 
 class Writer(Protocol):

@@ -9,8 +9,7 @@ from uuid import uuid4
 from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.growing_column import GrowingColumn
-from esb_plugins.adapters.sql.handover import hand_over
-from esb_plugins.adapters.sql.marked_rows import MarkedRows
+from esb_plugins.adapters.sql.marked_rows import MarkedRows, hand_over
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
 from esb_plugins.adapters.sql.position import read_position

@@ -7,11 +7,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from esb_plugins.formats.copybook.layout import Item, all_items, check_names, parse_copybook
+from esb_plugins.formats.copybook.layout import InvalidCopybook, Item, all_items, check_names, parse_copybook
 from esb_plugins.formats.copybook.numbers import NumberFormat
 from esb_plugins.formats.copybook.options import Options
 from esb_plugins.formats.copybook.records import RecordFormat
-from esb_plugins.formats.copybook.statements import InvalidCopybook
 
 from esb import (
     BadPart,

@@ -11,18 +11,16 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Block, Lines, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.edits import is_of_message, numbered_path, resolve
-from esb_plugins.formats.hl7.group_edits import drop, put
-from esb_plugins.formats.hl7.groups import divided, grouped_tree, split_name
+from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, split_name
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
 from esb_plugins.formats.hl7.originals import Original, Source
 from esb_plugins.formats.hl7.paths import hl7
 from esb_plugins.formats.hl7.reader import BatchReader, read_message, read_segments
-from esb_plugins.formats.hl7.repetitions import data_type_of, repetition_of
 from esb_plugins.formats.hl7.samples import ADMISSION
 from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_time
@@ -51,8 +49,34 @@ from esb import (
     hook,
 )
 
+_FREE_TEXTS: Final = ("ST", "TX", "FT", "varies")
+
 _SINGLE_TYPES = frozenset(("ST", "TX", "FT", "ID", "IS", "NM", "SI", "DT", "TM", "DTM", "TS", "GTS"))
 """Data types without components. The second component of TS is not in use."""
+
+
+@lru_cache(1024)
+def _definition(segment: str, number: str) -> tuple[str, bool]:
+    """The data type of a field, "" when it is not known, and whether it can repeat."""
+    from hl7apy.v2_5_1 import SEGMENTS
+
+    for name, (_, _, data_type, *_), (_, most), _ in SEGMENTS.get(segment, ("", ()))[1]:
+        if name == f"{segment}_{number}":
+            return data_type, most not in (0, 1)
+    return "", False
+
+
+def data_type_of(segment: str, number: str) -> str:
+    """The data type of a field, such as XPN; "" when it is not known."""
+    return _definition(segment, number)[0]
+
+
+def repetition_of(segment: str, number: str) -> Literal["", "never", "values", "texts"]:
+    """How a field repeats; see `TreeRules.repetition`."""
+    data_type, repeats = _definition(segment, number)
+    if not repeats:
+        return "never" if data_type else ""
+    return "texts" if data_type in _FREE_TEXTS else "values"
 
 
 def hl7_field(text: Any) -> Any:

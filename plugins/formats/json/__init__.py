@@ -13,10 +13,18 @@ from functools import partial
 from io import TextIOWrapper
 from typing import Any, Literal
 
-from esb_plugins.formats.json.array_items import MAX_ITEM_BYTES, ArrayItems, is_utf8, shift_error, to_utf8
-from esb_plugins.formats.json.arrays import Keys, keys_of, paths_below, with_arrays
-from esb_plugins.formats.json.reader import Reader
-from esb_plugins.formats.json.spelling import Original
+from esb_plugins.formats.json.array_items import (
+    MAX_ITEM_BYTES,
+    ArrayItems,
+    Keys,
+    is_utf8,
+    keys_of,
+    paths_below,
+    shift_error,
+    to_utf8,
+    with_arrays,
+)
+from esb_plugins.formats.json.reader import Original, Reader
 from esb_plugins.formats.json.writer import Writer
 from msgspec import Struct
 from msgspec.structs import asdict, replace

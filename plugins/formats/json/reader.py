@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import json
 import re
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
@@ -14,9 +14,14 @@ from typing import Any, Final, NoReturn
 import msgspec
 from esb_plugins.formats.json.faults import find_fault, locate, name_cause
 from esb_plugins.formats.json.nesting import is_deeper
-from esb_plugins.formats.json.spelling import Original
+from msgspec import Struct
 
 from esb import DecodeError
+
+_TEXT: Final = rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"'
+_VALUE: Final = rb"%b|-?[0-9][0-9.eE+-]*+" % _TEXT
+_MEMBER: Final = re.compile(rb"(?:(%b)(\s*+:\s*+)(%b)?|(%b))" % (_TEXT, _VALUE, _VALUE))
+"""A name with its colon and its text or number, or a text or a number in a list."""
 
 BOM: Final = codecs.BOM_UTF8
 LINES_HINT: Final = "for a document in each line (JSON Lines) write many = true"
@@ -34,6 +39,31 @@ _EXPONENT: Final = re.compile(rb"[eE](?<=[0-9].)[-+]?[0-9]++\s*+[,\]}]")
 _ESCAPE: Final = re.compile(
     r"\\(?:u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|(u[dD][89a-fA-F][0-9a-fA-F]{2})|.)", re.DOTALL
 )
+
+
+class Original(Struct, frozen=True):
+    """Gives the texts and numbers of a changed document the spelling that they had in its original: `"\\u00e4"`, `1e2`.
+    The original is in UTF-8, and may have escapes or exponents which the writer does not use."""
+
+    body: bytes
+
+    def respell(self, written: bytes, write: Callable[[Any], bytes]) -> bytes:
+        """`write` is the writer of a single value. Members of the same name and value keep their order."""
+
+        def usual(token: bytes | None) -> bytes | None:
+            is_odd = token is not None and (b"\\" in token if token.startswith(b'"') else b"e" in token.lower())
+            return write(json.loads(token, parse_float=Decimal)) if token is not None and is_odd else token
+
+        spellings: dict[tuple[bytes | None, bytes | None], deque[tuple[bytes, bytes]]] = defaultdict(deque)
+        for found in _MEMBER.finditer(self.body):
+            name, value = found[1], found[3] or found[4]
+            spellings[usual(name), usual(value)].append((name or b"", value or b""))
+
+        def spell(found: re.Match[bytes]) -> bytes:
+            known = spellings.get((found[1], found[3] or found[4]))
+            return (found[2] or b"").join(known.popleft()) if known else found[0]
+
+        return _MEMBER.sub(spell, written)
 
 
 def _has_own_escapes(body: bytes) -> bool:

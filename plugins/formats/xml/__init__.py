@@ -2,9 +2,8 @@
 
 Reading: `parser` (bytes to elements, safely), `reader` or `jsonml` (elements to a tree), `element_stream` (split),
 `simple_reader` (a shorter way for simple documents, with `shapes` and `shape_pattern`).
-Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one), and
-`value_prefixes` completes both. Begin with `codec`.
-It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
+Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one).
+Begin with `codec`. It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
 """
 
 from __future__ import annotations

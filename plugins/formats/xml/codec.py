@@ -7,13 +7,12 @@ from typing import Any
 
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
-from esb_plugins.formats.xml.interleaving import INTERLEAVING
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES
 from esb_plugins.formats.xml.options import Options
 from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, Element, Parser
 from esb_plugins.formats.xml.path_types import build_path_tree
-from esb_plugins.formats.xml.reader import Reader
+from esb_plugins.formats.xml.reader import INTERLEAVING, Reader
 from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer

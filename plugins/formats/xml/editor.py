@@ -15,9 +15,8 @@ from esb_plugins.formats.xml.options import Loss
 from esb_plugins.formats.xml.origin import LOSSES, Origin, detect_losses
 from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding, prolog_end
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
-from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
+from esb_plugins.formats.xml.reader import TEXT_KEY, TYPE_TAG, Reader, restore_types
 from esb_plugins.formats.xml.tree_keys import TreeKeys
-from esb_plugins.formats.xml.value_types import TYPE_TAG, restore_types
 from esb_plugins.formats.xml.writer import Writer, encode_text
 from esb_plugins.formats.xml.written_names import encoding_label
 from lxml import etree

@@ -4,18 +4,21 @@ attributes is `#text`. If texts stand between elements, `#text` is the whole tex
 from __future__ import annotations
 
 import re
+import threading
+from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping
 from copy import copy
 from decimal import Decimal
 from typing import Any, Final
 
-from esb_plugins.formats.xml.interleaving import INTERLEAVING
 from esb_plugins.formats.xml.parser import WHITESPACE, Element, too_many_attributes
 from esb_plugins.formats.xml.path_types import PathNode
-from esb_plugins.formats.xml.tree_keys import NIL, TreeKeys, attribute_keys
-from esb_plugins.formats.xml.value_types import TYPE_TAG, has_built_in_type
+from esb_plugins.formats.xml.tree_keys import NIL, XSI, TreeKeys, attribute_keys
 
 from esb import ConfigFormat, DecodeError
+
+TYPE_TAG: Final = f"{{{XSI}}}type"
+_BUILT_IN_TYPES: Final = ("http://www.w3.org/2001/XMLSchema", "http://schemas.xmlsoap.org/soap/encoding/")
 
 TEXT_KEY: Final = "#text"
 MIXED_KEY: Final = "#mixed"
@@ -27,6 +30,58 @@ _MAX_INT64: Final = 2**63 - 1
 _MAX_SHOWN_CHARS: Final = 40
 _MAX_MIXED_CHARS: Final = 200_000_000
 """Characters of all texts between elements in one document."""
+
+
+def has_built_in_type(element: Element) -> bool:
+    """Whether the element's `xsi:type` is a type of XML Schema, such as `xsd:string`. These are not in the tree, and
+    stay in the document. A type of the sender, such as `Card`, is content."""
+    name = element.get(TYPE_TAG)
+    return name is not None and element.nsmap.get(name.strip().rpartition(":")[0] or None) in _BUILT_IN_TYPES
+
+
+def restore_types(seen: Any, typed: Any, new: Any) -> Any:
+    """The new tree with the types of the original. `seen` is the original tree without them, `typed` with them."""
+    if seen == typed:
+        return new
+    if isinstance(seen, list) or isinstance(new, list):
+        return _restore_in_list(*(item if isinstance(item, list) else [item] for item in (seen, typed, new)))
+    if not isinstance(new, dict):
+        return new if isinstance(seen, dict) or (new is None and seen is not None) else _with_text(typed, new)
+    known = seen if isinstance(seen, dict) else {}
+    made = {key: restore_types(known[key], typed[key], item) if key in known else item for key, item in new.items()}
+    if all(key.startswith(("@", "#")) for key in made):
+        return {**{key: item for key, item in typed.items() if key.startswith("@") and key not in known}, **made}
+    return made
+
+
+def _with_text(element: dict[str, Any], text: Any) -> dict[str, Any]:
+    attributes = {key: item for key, item in element.items() if key.startswith("@")}
+    return attributes if text == "" else {**attributes, "#text": text}
+
+
+def _restore_in_list(seen: list[Any], typed: list[Any], new: list[Any]) -> list[Any]:
+    """An unchanged item keeps its types wherever it stands, a changed one only in a list of the same length."""
+    unchanged: defaultdict[str, deque[Any]] = defaultdict(deque)
+    for item, with_types in zip(seen, typed, strict=True):
+        unchanged[repr(item)].append(with_types)
+    made = []
+    for index, item in enumerate(new):
+        if same := unchanged[repr(item)]:
+            made.append(same.popleft())
+        else:
+            made.append(restore_types(seen[index], typed[index], item) if len(new) == len(seen) else item)
+    return made
+
+
+class Interleaving(threading.local):
+    """Notices siblings such as Head, Line, Head, Line while a document is read. A tree has a list for each name, and so
+    loses their order. `name` is an element of the document that this thread reads, which has come again after another;
+    else "". The readers serve several threads, and a second pass over the document would double their time."""
+
+    name = ""
+
+
+INTERLEAVING: Final = Interleaving()
 
 
 class Reader:

@@ -8,8 +8,13 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from esb_plugins.formats.xml.parser import SHARED_PARSER_MAX_BYTES, USUAL_MAX_TEXT_BYTES, Parser
-from esb_plugins.formats.xml.thread_bound import ThreadParser, TransformPool
+from esb_plugins.formats.xml.parser import (
+    SHARED_PARSER_MAX_BYTES,
+    USUAL_MAX_TEXT_BYTES,
+    Parser,
+    ThreadParser,
+    TransformPool,
+)
 from lxml import etree
 
 from esb import Context, DecodeError, Expression, Message, MessageError, OptionError, Problem, Program, element_text

@@ -66,7 +66,7 @@ def provider() -> Iterator[IdentityProvider]:
 @pytest.fixture
 async def bus(tmp_path: Path, provider: IdentityProvider, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[PageBus]:
     monkeypatch.setattr("esb.admin.access.logins.REFUSAL_DELAY_S", 0.0)
-    monkeypatch.setattr("esb.network.callers.key_set.FETCH_INTERVAL_S", 0.0)
+    monkeypatch.setattr("esb.network.callers.jwt_verifier.FETCH_INTERVAL_S", 0.0)
     text = CONFIG.format(issuer=provider.issuer) + SECTIONS["ada"]
     async with open_page_bus(tmp_path, text, {"sso.secret": provider.client_secret}) as opened:
         provider.now = opened.harness.bus.clock.now

@@ -7,7 +7,7 @@ from datetime import date
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.soap.sample import WSDL
+from esb_plugins.adapters.soap.peers import WSDL
 
 from esb.admin.changes.trial_components import open_components
 from esb.config.loader import load

@@ -20,7 +20,7 @@ from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries
 from esb.admin.store.backup import restore
 from esb.admin.store.dead_letter_queries import Selection
-from esb.auth.refresh_tokens import Grant, GrantFile
+from esb.auth.oauth2 import Grant, GrantFile
 from esb.config.sealed_files import TOKENS_FOLDER
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.reader import open_reader

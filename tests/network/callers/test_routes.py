@@ -36,7 +36,7 @@ from esb.clock import VirtualClock
 from esb.config.loader import load_with_problems
 from esb.features.alerts.endpoints import list_alerts
 from esb.features.alerts.watcher import AlertWatcher, group_reader
-from esb.network.callers import gate, key_set
+from esb.network.callers import gate, jwt_verifier
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_harness
 
@@ -75,7 +75,7 @@ def bearer(token: str) -> dict[str, str]:
 
 @pytest.fixture(autouse=True)
 def without_delays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_set, "FETCH_INTERVAL_S", 0.0)
+    monkeypatch.setattr(jwt_verifier, "FETCH_INTERVAL_S", 0.0)
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from support.waiting import until
 
 from esb import Caller, Credentials, NoCredentials, Unauthorized
 from esb.errors import ProviderUnavailable
-from esb.network.callers import claims, key_set
+from esb.network.callers import claims, jwt_verifier
 from esb.network.callers.claims import ClaimRules
 from esb.network.callers.introspection import CACHE_S, Introspection
 from esb.network.callers.jwt_verifier import JwtVerifier
@@ -304,7 +304,7 @@ async def test_a_withdrawn_key_ends_without_a_new_token(provider: IdentityProvid
     check, token = verifier(provider, clock), provider.token(exp=provider.now() + 86_400)
     await log_in(check, token)
     provider.rotate(keeps_old=False)
-    clock.advance(key_set.FRESH_S)
+    clock.advance(jwt_verifier.FRESH_S)
     assert "not signed by a key" in await refusal(check, token)
 
 
@@ -313,14 +313,14 @@ async def test_unknown_key_ids_cause_one_request_a_second(provider: IdentityProv
     await log_in(check, provider.token())
     await asyncio.gather(*(refusal(check, provider.token({"kid": f"unknown-{number}"})) for number in range(10)))
     assert provider.requests["/jwks"] == 2
-    assert clock.sleeps == [key_set.FETCH_INTERVAL_S]
+    assert clock.sleeps == [jwt_verifier.FETCH_INTERVAL_S]
 
 
 async def test_known_keys_bridge_an_outage_of_an_hour(provider: IdentityProvider, clock: SkippingClock) -> None:
     check, token = verifier(provider, clock), provider.token(exp=provider.now() + 86_400)
     await log_in(check, token)
     provider.is_down = True
-    clock.advance(key_set.FRESH_S + 1)
+    clock.advance(jwt_verifier.FRESH_S + 1)
     assert (await log_in(check, token)).id == "acme"
     await until(lambda: provider.requests["/jwks"] == 2)
     assert "not signed" in await refusal(
@@ -329,7 +329,7 @@ async def test_known_keys_bridge_an_outage_of_an_hour(provider: IdentityProvider
     provider.rotate()
     with pytest.raises(ProviderUnavailable):
         await log_in(check, provider.token())
-    clock.advance(key_set.MAX_AGE_S)
+    clock.advance(jwt_verifier.MAX_AGE_S)
     with pytest.raises(ProviderUnavailable):
         await log_in(check, token)
 

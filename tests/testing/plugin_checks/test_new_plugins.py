@@ -15,7 +15,7 @@ from support.paths import ROOT
 
 from esb.cli import esb
 from esb.cli.plugin_templates import PLUGIN_KINDS
-from esb.testing.plugin_checks.brokers import NO_REDELIVERY
+from esb.testing.plugin_checks.sources import NO_REDELIVERY
 from esb.testing.plugin_checks.trial import NO_LOGIN, NO_SERVER
 
 pytestmark = pytest.mark.slow

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+import re
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from itertools import count
 from typing import Any, Final, NamedTuple
 
 import msgspec
-from esb_plugins.adapters.stream.astm.assembler import Assembler, Transfer, broken_off, has_query, has_records
 from esb_plugins.adapters.stream.astm.frames import ACK, NAK, Frame, frames_of
-from esb_plugins.adapters.stream.astm.journal import Journal, Slot
 from esb_plugins.adapters.stream.astm.line import Line
 from esb_plugins.adapters.stream.astm.link import Link
 from esb_plugins.adapters.stream.receiving import store_patiently, unsent_reply
@@ -29,14 +29,176 @@ from esb import (
     Problem,
     Reply,
     Source,
+    StoreError,
     describe,
+    quoted,
 )
+
+PAGE_BYTES: Final = 8192
+RETRY_DELAY_S: Final = 1.0
+_USED, _FREE = b"+", b"-"
+"""The first byte of a page. An empty checkpoint would count as none."""
+
+_HEADER: Final = re.compile(rb"\n?[Hh][^\w\s]")
+_TERMINATOR: Final = re.compile(rb"\n?[Ll][^\w ]")
+_QUERY: Final = re.compile(rb"\r\n?[Qq][^\w\s]")
 
 STORE_S = 12.0
 """The time for storing a frame. After 15 s the analyser gives up, and a late ACK could answer its next ENQ."""
 BEGIN_S = 2.0
 """The time for which an ENQ waits for the end of the session before it."""
 _decode_json: Final = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+class Journal:
+    """Keeps the acknowledged frames of unfinished messages in the store.
+
+    An analyser may forget records as soon as a later frame is acknowledged (E1394 calls this storage rule), so they
+    must survive a crash. They are checkpoints: each connection has a slot, and a slot has pages, so that one write
+    stays small. Read `leftovers` before the first slot is taken.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._slot_count = 0
+        self._taken: set[int] = set()
+        self._counting = asyncio.Lock()
+
+    async def leftovers(self) -> AsyncIterator[bytes]:
+        """Yields the texts that the last run has left. Each is deleted when the next one is asked for."""
+        self._slot_count = int(await self._owner("slots").checkpoint() or b"0")
+        for number in range(self._slot_count):
+            pages: list[bytes] = []
+            while (page := await self._owner(f"{number}.{len(pages)}").checkpoint() or _FREE) != _FREE:
+                pages.append(page[1:])
+            if text := b"".join(pages):
+                yield text
+                await Slot(self, number, len(text)).clear()
+
+    def take_slot(self) -> Slot:
+        number = next(number for number in count() if number not in self._taken)
+        self._taken.add(number)
+        return Slot(self, number)
+
+    def release(self, slot: Slot) -> None:
+        """Makes a slot available again, unless it still has a text."""
+        if not slot.size:
+            self._taken.remove(slot.number)
+
+    async def write(self, slot: int, page: int, content: bytes) -> None:
+        """Returns when the page is on disk, however long the store fails."""
+        async with self._counting:
+            if slot >= self._slot_count:
+                await self._save("slots", b"%d" % (slot + 1))
+                self._slot_count = slot + 1
+        await self._save(f"{slot}.{page}", content)
+
+    async def _save(self, name: str, content: bytes) -> None:
+        while True:
+            try:
+                return await self._owner(name).save_checkpoint(content)
+            except StoreError as error:
+                self._context.health("degraded", f"frames cannot be stored: {describe(error)}")
+                await asyncio.sleep(RETRY_DELAY_S)
+
+    def _owner(self, name: str) -> Context:
+        return replace(self._context, name=f"{self._context.name} astm {name}")
+
+
+class Slot:
+    """The unfinished message of one connection. `size` is the number of its bytes on disk."""
+
+    def __init__(self, journal: Journal, number: int, size: int = 0) -> None:
+        self.number = number
+        self.size = size
+        self._journal = journal
+
+    async def extend(self, text: bytes | bytearray) -> None:
+        """Saves a text that begins with the saved one."""
+        while self.size < len(text):
+            page = self.size // PAGE_BYTES
+            content = bytes(text[page * PAGE_BYTES : (page + 1) * PAGE_BYTES])
+            self.size = page * PAGE_BYTES + len(content)
+            await self._journal.write(self.number, page, _USED + content)
+
+    async def clear(self) -> None:
+        """Deletes from the end, so that a crash leaves no page behind a gap."""
+        while self.size:
+            page = (self.size - 1) // PAGE_BYTES
+            await self._journal.write(self.number, page, _FREE)
+            self.size = page * PAGE_BYTES
+
+
+class Transfer(NamedTuple):
+    """A received message. `fault` says why it is incomplete."""
+
+    body: bytes
+    fault: str = ""
+
+
+def has_records(text: bytes | bytearray) -> bool:
+    """Whether the text begins as a message of E1394."""
+    return _HEADER.match(text) is not None
+
+
+def has_query(message: bytes) -> bool:
+    return _QUERY.search(message) is not None
+
+
+def broken_off(text: bytes, cause: str) -> Transfer:
+    """The message for a transfer that ended early. Records get the terminator for "sender aborted", so that they can be
+    read. A part of a record may have a wrong value, so it moves to the fault."""
+    fault = f"the transfer ended before the end of its message: {cause}"
+    records, end, rest = text.rpartition(b"\r")
+    if not has_records(text) or not end:
+        return Transfer(text, fault)
+    if rest.strip():
+        fault += f"; a part of a record is left out: {quoted(rest.decode('latin-1'))}"
+    return Transfer(b"%s\rL%s1%sT\r" % (records, text[1:2], text[1:2]), fault)
+
+
+class Assembler:
+    """Joins the texts of frames to messages. No I/O. A message of E1394 ends with its record L. Any other text ends
+    with its session. `pending` is the unfinished message."""
+
+    def __init__(self) -> None:
+        self.pending = bytearray()
+        self._record = 0
+        self._is_at_end = True
+
+    def feed(self, text: bytes, *, is_last: bool) -> list[Transfer]:
+        """Adds the text of a frame. Returns the messages that it ends."""
+        pending, searched, ended = self.pending, len(self.pending), []
+        pending += text if pending else text.lstrip(b"\r\n")
+        self._is_at_end = is_last
+        if is_last and has_records(pending) and not pending.endswith((b"\r", b"\r\n")):
+            pending += b"\r"
+        while has_records(pending) and (end := pending.find(b"\r", searched) + 1):
+            if self._record and _HEADER.match(pending, self._record):
+                ended.append(broken_off(self._take(self._record), "the next one began"))
+            elif _TERMINATOR.match(pending, self._record):
+                ended.append(Transfer(self._take(end + pending.startswith(b"\n", end))))
+            else:
+                self._record = end
+            searched = self._record
+        return ended
+
+    def finish(self, cause: str) -> list[Transfer]:
+        """Ends the session, and returns its unfinished message. `cause` is "" after a regular EOT."""
+        text = self._take(len(self.pending))
+        if not text:
+            return []
+        if cause or has_records(text) or not self._is_at_end:
+            return [broken_off(text, cause or "EOT came")]
+        return [Transfer(text)]
+
+    def _take(self, count: int) -> bytes:
+        text = bytes(self.pending[:count])
+        del self.pending[:count]
+        while self.pending.startswith((b"\r", b"\n")):
+            del self.pending[0]
+        self._record = 0
+        return text
 
 
 class Limits(NamedTuple):

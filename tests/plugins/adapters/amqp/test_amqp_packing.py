@@ -6,7 +6,6 @@ import gzip
 import zlib
 
 import pytest
-from esb_plugins.adapters.amqp import incoming
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.properties import Properties
@@ -45,7 +44,7 @@ def test_a_packed_body_is_unpacked_and_keeps_its_charset(
 
 
 def test_a_packed_body_that_is_cut_or_too_large_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(incoming, "MAX_UNPACKED_BYTES", len(BODY))
+    monkeypatch.setattr("esb_plugins.adapters.amqp.incoming.MAX_UNPACKED_BYTES", len(BODY))
     for body in (PACKED[:1], PACKED[:-1], PACKED * 2):
         incoming = received(body, "gzip")
         assert (incoming.body, incoming.problem and incoming.problem.code) == (body, "M880")

@@ -139,7 +139,7 @@ def test_a_program_runs_in_the_calling_thread_and_the_flag_leaves_no_program_and
 async def test_a_cancelled_delivery_ends_its_program_before_the_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb.plugin.component_thread.INTERRUPT_AFTER_S", 600.0)
+    monkeypatch.setattr("esb.plugin.blocking_adapter.INTERRUPT_AFTER_S", 600.0)
     note = tmp_path / "program"
     options = options_of(TARGET, run=[*SH, f"echo $$ > {note}; exec /bin/sleep 600"])
     async with open_component(TARGET, options, make_context(FakeServices(folder=tmp_path), timeout=600)) as target:

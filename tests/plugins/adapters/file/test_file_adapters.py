@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files
-from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
+from esb_plugins.adapters.file.handover import OutcomeFolder
 from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
 from esb_plugins.file_kit import rejected_rows
 from support.file_bus import file_bus, ten_polls

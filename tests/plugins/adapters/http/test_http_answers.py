@@ -8,10 +8,10 @@ import zlib
 from pathlib import Path
 
 import pytest
+from esb_plugins.adapters.http.client import unpack
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier
 from esb_plugins.adapters.http.target import TARGET
-from esb_plugins.adapters.http.unpacking import unpack
 from support.file_bus import file_bus
 from support.http_peer import answer, peer
 from support.open_codecs import json_codec, xml_codec

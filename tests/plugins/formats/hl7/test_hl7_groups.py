@@ -9,7 +9,7 @@ from typing import Any
 import hl7apy
 import pytest
 from esb_plugins.formats.hl7 import Hl7Codec, Options
-from esb_plugins.formats.hl7.group_edits import drop, put
+from esb_plugins.formats.hl7.groups import drop, put
 from esb_plugins.formats.hl7.paths import hl7
 from support.hl7_corpus import corpus_files
 from support.hl7_outlines import message, names_in, outline

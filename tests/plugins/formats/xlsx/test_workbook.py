@@ -8,7 +8,7 @@ from typing import Any
 from zipfile import ZIP_STORED
 
 import pytest
-from esb_plugins.formats.xlsx import archive, shared_texts, table
+from esb_plugins.formats.xlsx import archive, table
 from support.open_codecs import cut
 from support.workbooks import (
     LINKS,
@@ -62,7 +62,7 @@ TEXTS = {
 
 @pytest.mark.parametrize("cached_bytes", [1, 4000])
 def test_texts_have_all_their_runs_and_no_phonetic_guide(cached_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_texts, "MAX_CACHED_BYTES", cached_bytes)
+    monkeypatch.setattr("esb_plugins.formats.xlsx.workbook.MAX_CACHED_BYTES", cached_bytes)
     shared = "<si/><si><t/></si>" + "".join(f"<si>{text}</si>" for text in TEXTS)
     rows = "".join(f'<row><c t="s"><v>{number}</v></c></row>' for number in (4, 3, 2))
     rows += "".join(f'<row><c t="inlineStr"><is>{text}</is></c></row>' for text in TEXTS)
@@ -139,7 +139,7 @@ def test_a_sheet_over_a_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.slow
 def test_the_memory_of_a_split_does_not_grow_with_the_rows_or_their_texts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_texts, "MAX_CACHED_BYTES", 10_000)
+    monkeypatch.setattr("esb_plugins.formats.xlsx.workbook.MAX_CACHED_BYTES", 10_000)
     monkeypatch.setattr(table, "MAX_SPOOLED_BYTES", 10_000)
     count = 6000
     rows = "".join(f'<row ht="12.8" customHeight="true"><c t="s"><v>{n}</v></c></row>' for n in range(count))

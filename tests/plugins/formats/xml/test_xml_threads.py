@@ -6,8 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from esb_plugins.formats.xml.parser import Parser
-from esb_plugins.formats.xml.thread_bound import TransformPool
+from esb_plugins.formats.xml.parser import Parser, TransformPool
 
 
 def test_each_thread_parses_with_a_parser_of_its_own() -> None:

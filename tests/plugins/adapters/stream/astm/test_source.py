@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.stream.astm import journal, source
-from esb_plugins.adapters.stream.astm.assembler import Assembler
+from esb_plugins.adapters.stream.astm import source
 from esb_plugins.adapters.stream.astm.frames import Frame, Scanner
+from esb_plugins.adapters.stream.astm.source import Assembler
 from esb_plugins.adapters.stream.tcp import TCP_SOURCE
 from support.analyser import ACK, ENQ, EOT, NAK, RECORDS, RESULT, Analyser, analyser_to, frame
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
@@ -138,7 +138,7 @@ async def test_a_new_header_ends_the_message_before_it() -> None:
 
 @pytest.mark.parametrize("count", [1, 4, 5])
 async def test_a_crash_after_any_ack_loses_no_frame(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(journal, "PAGE_BYTES", 9)
+    monkeypatch.setattr("esb_plugins.adapters.stream.astm.source.PAGE_BYTES", 9)
     before, after, accept = FakeServices(), FakeServices(), FakeAccept()
     async with connected(FakeAccept(), before) as analyser:
         await analyser.send(MANY)
