@@ -50,7 +50,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
     """Leaves errors of the collection to the loop of pytest, which reports them."""
     options = session.config.option
-    if options.processes == 1 or options.collectonly or session.testsfailed:
+    is_stopped = session.testsfailed and not options.continue_on_collection_errors
+    if options.processes == 1 or options.collectonly or is_stopped:
         return None
     session.config._tmp_path_factory.getbasetemp()  # else each fork would make the folder anew
     Dispatcher(session).run(options.processes)
