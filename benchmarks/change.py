@@ -30,8 +30,8 @@ from esb.engine.staged.part_reader import stored_message
 from esb.engine.staged.store.open_messages import read_newest, stored_messages
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewBody
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 
 ESB = str(Path(sys.executable).parent / "esb")
 RUNS = 3

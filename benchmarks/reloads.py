@@ -24,8 +24,8 @@ from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.process_memory import building_config, tune_gc
 from esb.engine.reload import switch_config
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 
 SECONDS = 3.0
 TURNS = 5

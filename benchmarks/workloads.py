@@ -25,8 +25,8 @@ from esb.engine.bus import Bus, open_bus
 from esb.engine.process_memory import tune_gc
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.transaction import Transaction
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 
 PRODUCERS = 256
 LINES = "".join(f"<Line><Sku>A-{n}</Sku><Qty>{n}</Qty><Price>19.90</Price></Line>" for n in range(1, 11))

@@ -33,7 +33,7 @@ from esb.errors import (
     Unroutable,
     describe,
 )
-from esb.expressions import Optional
+from esb.expressions.values import Optional
 from esb.keys import Key, Keys
 from esb.message.chunk_reader import file_of
 from esb.message.compression import Decompressor
@@ -84,50 +84,12 @@ from esb.network.serving import dial_connections, dial_frames, serve_connections
 from esb.network.tls import Tls
 from esb.network.tokens import access_token
 from esb.plugin.callers import Caller, Credentials
-from esb.plugin.component import Trait
-from esb.plugin.context import TextFormat, ValueWriter
+from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec, HeadedCodec
+from esb.plugin.component import Component, Trait
+from esb.plugin.context import Auth, Context, Program, Text, TextFormat, ValueWriter
 from esb.plugin.effects import StepEffect
 from esb.plugin.extras import install_hint
 from esb.plugin.hookspecs import blocking, hook
-from esb.plugin.interfaces import (
-    Accept,
-    Accepted,
-    AcceptedFormat,
-    Auth,
-    BatchTarget,
-    Block,
-    Codec,
-    Component,
-    Context,
-    Dropped,
-    Envelope,
-    EnvelopeCodec,
-    Events,
-    Fold,
-    Folded,
-    HeadedCodec,
-    Incoming,
-    Inner,
-    Lag,
-    Outcome,
-    Parked,
-    PipelinedAccept,
-    PlanResult,
-    Position,
-    Program,
-    Receipt,
-    Reply,
-    Run,
-    Seek,
-    Share,
-    Source,
-    Step,
-    Target,
-    Text,
-    Version,
-    instead,
-    value_for_missing,
-)
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.miss_log import MissLog
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
@@ -152,6 +114,24 @@ from esb.plugin.reach import Reach
 from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
 from esb.plugin.samples import Move, PeerServer, Sample, Script, SourcePeer, Verdict, lazy_peer
+from esb.plugin.sources import (
+    Accept,
+    Accepted,
+    AcceptedFormat,
+    Events,
+    Incoming,
+    Lag,
+    Outcome,
+    PipelinedAccept,
+    PlanResult,
+    Position,
+    Seek,
+    Share,
+    Source,
+    Version,
+)
+from esb.plugin.steps import Block, Dropped, Fold, Folded, Inner, Parked, Run, Step, instead, value_for_missing
+from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
 from esb.redaction import is_secret, one_line, quoted, shown
 
 __all__ = [

@@ -32,7 +32,7 @@ from esb.network.callers.passwords import Passwords
 from esb.network.callers.plugin_check import PluginCheck
 from esb.network.callers.provider import Outage, ProviderEndpoint, Report
 from esb.plugin.callers import Authenticator, Caller, Credentials
-from esb.plugin.interfaces import Auth, PostForm
+from esb.plugin.context import Auth, PostForm
 
 log = logging.getLogger("esb.auth")
 

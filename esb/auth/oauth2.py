@@ -21,7 +21,7 @@ from esb.config.durable_write import fsync_folder
 from esb.config.model import AuthSpec
 from esb.config.sealed_files import read_sealed, seal_for
 from esb.errors import DeliveryError, StoreError, Unauthorized, Unavailable
-from esb.plugin.interfaces import PostForm
+from esb.plugin.context import PostForm
 from esb.redaction import one_line
 
 LOCK_POLL_S: Final = 0.02

@@ -10,7 +10,8 @@ import click
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_line
-from esb.config.contracts import ContractFolder, openapi
+from esb.config.contracts import openapi
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.review import find_incompatibilities
 from esb.config.contracts.versions import sort_versions
 from esb.config.locations import find_config

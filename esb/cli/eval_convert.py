@@ -31,7 +31,8 @@ from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.conversions import to_string
 from esb.message.config_format import LATEST_FORMAT
 from esb.message.message import Headers, Message
-from esb.plugin.interfaces import Codec, Component
+from esb.plugin.codecs import Codec
+from esb.plugin.component import Component
 from esb.plugin.registry import load_plugins
 
 
@@ -167,7 +168,7 @@ def to_json(value: Any) -> str:
     """A result as JSON. Decimals keep their digits, times are RFC 3339, bytes are decoded as text where possible."""
     from decimal import Decimal
 
-    from esb.expressions import Optional
+    from esb.expressions.values import Optional
 
     if isinstance(value, Optional):
         return to_json(value.value) if value.has_value else "null"

@@ -13,7 +13,7 @@ from urllib.parse import urljoin
 from msgspec import Struct
 
 from esb.cli.output import CommandError
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.openapi import SUFFIXES, load_schema, read_document
 from esb.config.contracts.schema_bundle import resolve_pointer
 from esb.config.toml.diagnostics import suggest_name

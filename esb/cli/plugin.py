@@ -17,7 +17,7 @@ from esb.cli.terminal import print_line
 from esb.config.locations import find_config
 from esb.config.tools.plugin_usage import PluginUsage, describe_plugin, find_plugin_usage
 from esb.errors import ConfigError
-from esb.plugin.interfaces import Kind
+from esb.plugin.component import Kind
 from esb.plugin.registry import Registry, load_plugins
 
 if TYPE_CHECKING:

@@ -20,9 +20,8 @@ from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError, Problem
 from esb.message.topic_names import TOPIC_PREFIX
-from esb.plugin.component import BusOption, Trait
+from esb.plugin.component import BusOption, Component, Trait
 from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
-from esb.plugin.interfaces import Component
 from esb.plugin.option_types import Duration, DurationOrOff, Expression, Percent, Rate, Size, Template
 from esb.plugin.remote_steps import requested_route
 from esb.plugin.sources import Version, dated_version

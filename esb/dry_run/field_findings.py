@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from esb.config.contracts import field_path
+from esb.config.contracts.contract import field_path
 from esb.engine.routing.absence_watch import suggestion
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep
 from esb.engine.routing.route_reads import PointKey, RouteReads

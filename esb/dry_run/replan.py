@@ -32,7 +32,7 @@ from esb.engine.staged.store.stages import OpenMessage, Stage
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.config_format import noting_differences_apart
-from esb.plugin.interfaces import Codec
+from esb.plugin.codecs import Codec
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import Answer
 from esb.plugin.watchdog import Watchdog

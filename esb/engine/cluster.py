@@ -27,7 +27,7 @@ from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.aggregates import GroupKey
 from esb.engine.staged.topic_subscriptions import RemoteTopics
 from esb.engine.store.records import NewDelivery, StoredDelivery
-from esb.plugin.interfaces import Share
+from esb.plugin.sources import Share
 
 
 class Workers(Protocol):

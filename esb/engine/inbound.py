@@ -26,7 +26,7 @@ from esb.engine.store.outbox import ordering
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
 from esb.message.source_names import source_name, source_number
-from esb.plugin.interfaces import Accepted, Incoming
+from esb.plugin.sources import Accepted, Incoming
 
 ORDER_POLL_S = 0.1
 """Pause between two checks whether ordered deliveries have ended."""

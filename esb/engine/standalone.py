@@ -21,7 +21,7 @@ from esb.engine.slots import Setup
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.outbox.handed_over import reclaim
 from esb.engine.store.store import Store
-from esb.plugin.interfaces import Share
+from esb.plugin.sources import Share
 
 
 def make_cluster(setup: Setup, context: ClusterContext) -> Cluster:

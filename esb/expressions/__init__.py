@@ -4,29 +4,9 @@
 reading in `environment.py`; then follow a text through `lexer.py`, `parser.py`, `type_checker.py` and `codegen.py`.
 """
 
-from esb.expressions.case_list import Cases, Choice
-from esb.expressions.cleansing import decimal as read_number
 from esb.expressions.environment import Environment
-from esb.expressions.evaluation_trace import Leaf, Trace
 from esb.expressions.program import Program
 from esb.expressions.syntax_tree import ExpressionProblems, Finding
 from esb.expressions.templates import TemplateProgram
-from esb.expressions.values import NONE, NanoDuration, NanoTimestamp, Optional, Uint
 
-__all__ = [
-    "NONE",
-    "Cases",
-    "Choice",
-    "Environment",
-    "ExpressionProblems",
-    "Finding",
-    "Leaf",
-    "NanoDuration",
-    "NanoTimestamp",
-    "Optional",
-    "Program",
-    "TemplateProgram",
-    "Trace",
-    "Uint",
-    "read_number",
-]
+__all__ = ["Environment", "ExpressionProblems", "Finding", "Program", "TemplateProgram"]

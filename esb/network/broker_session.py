@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
 from esb.errors import DeliveryError, MessageError
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 Item = TypeVar("Item")
 

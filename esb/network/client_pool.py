@@ -9,7 +9,7 @@ from typing import Final, Generic, TypeVar
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unavailable, describe
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Context
+from esb.plugin.context import Context
 
 Client = TypeVar("Client")
 

@@ -9,7 +9,8 @@ from typing import Any, TypeVar
 from esb.network.frames import Frames
 from esb.network.options import PoolOptions, PortOptions
 from esb.network.pool import ConnectionPool
-from esb.plugin.interfaces import Component, Context
+from esb.plugin.component import Component
+from esb.plugin.context import Context
 
 Port = TypeVar("Port", bound=PortOptions)
 Pool = TypeVar("Pool", bound=PoolOptions)

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, describe
 from esb.network.broker_session import BrokerSession, Item
-from esb.plugin.interfaces import Accept, Accepted, Context, Incoming, PipelinedAccept
+from esb.plugin.context import Context
+from esb.plugin.sources import Accept, Accepted, Incoming, PipelinedAccept
 
 RETRY_DELAY_S: Final = 1.0
 """Minimum wait before items that could not be stored are submitted again."""

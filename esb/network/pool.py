@@ -18,7 +18,7 @@ from esb.network.connection import Connection
 from esb.network.dialing import connect
 from esb.network.frames import BrokenFrame, Frames
 from esb.network.options import PoolOptions
-from esb.plugin.interfaces import Context
+from esb.plugin.context import Context
 from esb.redaction import quoted
 
 log = logging.getLogger("esb.network")

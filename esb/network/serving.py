@@ -17,7 +17,8 @@ from esb.network.dialing import connect
 from esb.network.frames import BrokenFrame, Frames
 from esb.network.options import PortOptions
 from esb.network.tls import Tls
-from esb.plugin.interfaces import Accept, Context, Source
+from esb.plugin.context import Context
+from esb.plugin.sources import Accept, Source
 
 log = logging.getLogger("esb.network")
 

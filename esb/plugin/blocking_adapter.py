@@ -17,9 +17,11 @@ from msgspec.structs import replace
 
 from esb.errors import DeliveryError, EsbError, Unavailable, describe
 from esb.message.message import Delivery
-from esb.plugin.context import StopFlag
-from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt
+from esb.plugin.component import Component
+from esb.plugin.context import Context, StopFlag
+from esb.plugin.sources import Accept, Accepted, Incoming
 from esb.plugin.stragglers import GIVE_UP_S
+from esb.plugin.targets import Receipt
 from esb.plugin.watchdog import raise_in_thread
 
 INTERRUPT_AFTER_S: Final = GIVE_UP_S / 2

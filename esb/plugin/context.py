@@ -305,7 +305,7 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.codec(name, options or {})
 
     def contract(self, name: str) -> Any:
-        """The contract `NAME@VERSION` (esb.config.contracts.Contract)."""
+        """The contract `NAME@VERSION` (esb.config.contracts.contract.Contract)."""
         return self.services.contract(name)
 
     def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = ()) -> Any:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import pluggy
 
 from esb.plugin.callers import Authenticator
-from esb.plugin.interfaces import Component
+from esb.plugin.component import Component
 
 spec = pluggy.HookspecMarker("esb")
 hook = pluggy.HookimplMarker("esb")

@@ -8,7 +8,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final, cast
 
-from esb.plugin.interfaces import Component, Kind
+from esb.plugin.component import Component, Kind
 from esb.plugin.validation import HOOK_KINDS, PLUGIN_API_VERSION, Contributions
 
 Key = tuple[Kind, str]

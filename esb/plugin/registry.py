@@ -22,7 +22,7 @@ from esb.errors import ConfigError, OptionError, Problem, describe
 from esb.expressions.suggestions import did_you_mean
 from esb.message.tree_rules import TreeRules, declare_tree_rules
 from esb.plugin.callers import Authenticator
-from esb.plugin.interfaces import Component, Kind
+from esb.plugin.component import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
 from esb.plugin.numbering import Numbering

@@ -14,9 +14,8 @@ from msgspec import Struct
 from esb.errors import ConfigError, Problem, describe, failing_line
 from esb.expressions.suggestions import did_you_mean
 from esb.plugin.callers import Authenticator
-from esb.plugin.component import TRAITS
+from esb.plugin.component import RESERVED_KEYS, TRAITS, Component, Kind
 from esb.plugin.effects import StepEffect
-from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.secret_readers import BUILT_IN_SCHEMES, SecretReader
 
 PLUGIN_API_VERSION = 1

@@ -28,9 +28,12 @@ from esb.engine.staged.store.step_requests import next_overdue
 from esb.engine.store.journeys import list_deliveries
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Accept, Accepted, Component, Context, Incoming, Receipt, Reply, Target
+from esb.plugin.component import Component
+from esb.plugin.context import Context
 from esb.plugin.option_types import Duration
 from esb.plugin.registry import Registry, load_plugins
+from esb.plugin.sources import Accept, Accepted, Incoming
+from esb.plugin.targets import Receipt, Reply, Target
 
 Answer = str | int | Exception | Reply | Receipt | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0

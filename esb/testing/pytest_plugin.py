@@ -24,7 +24,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 
 if TYPE_CHECKING:
     from esb.clock import VirtualClock
-    from esb.plugin.interfaces import Accepted
+    from esb.plugin.sources import Accepted
     from esb.testing.harness import Double, Harness
 
 

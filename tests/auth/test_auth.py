@@ -16,7 +16,7 @@ from esb.auth.auths import new_key, open_auth, parse_keys
 from esb.clock import VirtualClock
 from esb.config.model import AuthSpec
 from esb.errors import Busy, ConfigError, MaybeSent, SecretMissing, Unauthorized, Unavailable
-from esb.plugin.interfaces import Auth
+from esb.plugin.context import Auth
 
 
 class Vault:

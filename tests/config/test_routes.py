@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from support.small_configs import BEGIN, HEAD, errors, lint_messages, loaded, registry
 
 from esb.config.model import OutcomeSpec, ReplySpec
-from esb.plugin.interfaces import Component
+from esb.plugin.component import Component
 from esb.plugin.option_types import Duration, Rate
 from esb.plugin.registry import PluginFile, Registry, load_plugins
 

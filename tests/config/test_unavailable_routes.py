@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from support.small_configs import HEAD, lint_messages, loaded, registry
 
 from esb.errors import ConfigError
-from esb.plugin.interfaces import Component
+from esb.plugin.component import Component
 from esb.plugin.registry import PluginFile, Registry
 
 OUT = '[target.out]\nmemory = "out"\n'

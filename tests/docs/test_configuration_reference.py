@@ -18,7 +18,7 @@ from esb.config.loader import load_with_problems
 from esb.config.model import ProbeSpec, Waiver
 from esb.config.toml import keys
 from esb.config.tools.reference import SECTIONS, build_page, describe_keys, read_words
-from esb.plugin.interfaces import RESERVED_KEYS
+from esb.plugin.component import RESERVED_KEYS
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()

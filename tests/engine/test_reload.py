@@ -15,7 +15,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 from esb.testing.harness import Harness, open_harness
 
 HEAD = 'esb = 1\n[bus]\nname = "b"\n[defaults]\nowner = "t@example.org"\n'

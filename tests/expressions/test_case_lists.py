@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 from support.expression_scope import ENVIRONMENT
 
 from esb.errors import ExpressionError
-from esb.expressions import Environment, Uint
+from esb.expressions import Environment
 from esb.expressions.case_list import LiteralLookup, SingleCase
+from esb.expressions.values import Uint
 
 
 def choose(texts: list[str | None], body: Any) -> Any:

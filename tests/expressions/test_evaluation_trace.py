@@ -9,7 +9,8 @@ from support.expression_scope import ENVIRONMENT, SCOPE
 from support.generated_cel import BODY, expression
 
 from esb.errors import ExpressionError
-from esb.expressions import Environment, Trace
+from esb.expressions import Environment
+from esb.expressions.evaluation_trace import Trace
 
 
 def trace(text: str) -> Trace:

@@ -10,7 +10,8 @@ import pytest
 from support.expression_scope import BODY, ENVIRONMENT, SCOPE, error, value
 
 from esb.errors import MissingField
-from esb.expressions import Environment, Optional
+from esb.expressions import Environment
+from esb.expressions.values import Optional
 from esb.message.message import Headers, Message, MessageScope
 
 

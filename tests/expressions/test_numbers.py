@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.expression_scope import error, value
 
-from esb.expressions import Uint
+from esb.expressions.values import Uint
 
 D = Decimal
 

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.expression_scope import SCOPE, error, finding, value
 
-from esb.expressions import Environment, NanoDuration, NanoTimestamp
+from esb.expressions import Environment
+from esb.expressions.values import NanoDuration, NanoTimestamp
 
 NANO = "2026-03-01T02:10:00.123456789Z"
 

@@ -11,9 +11,10 @@ import pytest
 from support.paths import ROOT
 
 from esb.errors import ExpressionError, MissingField
-from esb.expressions import NONE, Environment, ExpressionProblems, value_comparisons
+from esb.expressions import Environment, ExpressionProblems, value_comparisons
 from esb.expressions.operators import Meter
 from esb.expressions.value_comparisons import equal_values, ordering
+from esb.expressions.values import NONE
 from esb.message.config_format import ConfigFormat
 from esb.message.item_scope import BodyScope
 from esb.message.message import Headers

@@ -28,8 +28,8 @@ from esb.features.cluster.store import broker_sent, cluster_keys
 from esb.features.cluster.store.cluster_keys import ClusterKey
 from esb.features.drafts import queries
 from esb.features.tables import history
-from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 HOUR, DAY = 3600.0, 86400.0

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 import esb
 from esb import Answer, Component, Context, Fold, Folded, Incoming, Message, MissingField, Question, RemoteStep, hook
 from esb.clock import SystemClock
-from esb.plugin.interfaces import Services, Share
+from esb.plugin.context import Services
 from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
+from esb.plugin.sources import Share
 from esb.testing.harness import open_harness
 
 CONFIG = """

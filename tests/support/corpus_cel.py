@@ -14,10 +14,10 @@ from typing import Any
 from msgspec import Struct
 
 from esb.errors import EsbError
-from esb.expressions import Environment, Optional, Uint
+from esb.expressions import Environment
 from esb.expressions.conversions import to_duration
 from esb.expressions.time_functions import read_timestamp
-from esb.expressions.values import TypeName
+from esb.expressions.values import Optional, TypeName, Uint
 from esb.message.config_format import ConfigFormat
 
 OFFERED = (

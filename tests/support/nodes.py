@@ -24,8 +24,8 @@ from esb.engine.bus import Bus, open_bus
 from esb.engine.reload import switch_config
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
-from esb.plugin.interfaces import Accepted, Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Accepted, Incoming
 from esb.testing.harness import Double, with_doubles, write_config
 
 BEGIN = 'esb = 1\n[bus]\nname = "{group}"\n[defaults]\nowner = "tests@example.org"\n'

@@ -17,8 +17,10 @@ from esb.clock import Clock, SystemClock
 from esb.config.model import Listener
 from esb.errors import OptionError, SecretMissing
 from esb.network.callers.gate import Gate
-from esb.plugin.interfaces import Accepted, Auth, Component, Context, Incoming, Source
+from esb.plugin.component import Component
+from esb.plugin.context import Auth, Context
 from esb.plugin.option_types import decode_option
+from esb.plugin.sources import Accepted, Incoming, Source
 
 
 class FakeProgram:

@@ -16,7 +16,7 @@ from esb.config.model import ScenarioSpec
 from esb.config.sections.tests import stand_in_conflicts
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError, describe
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 
 class InvalidStandIn(EsbError):

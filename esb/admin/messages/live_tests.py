@@ -21,8 +21,8 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import EsbError, Invalid
-from esb.plugin.interfaces import Incoming
 from esb.plugin.option_types import Duration
+from esb.plugin.sources import Incoming
 from esb.testing.config_tests.expectations import check_expectations, redact_failures
 from esb.testing.config_tests.run_one import MessageOutcome, given_headers, sender_reply
 from esb.testing.harness import Received

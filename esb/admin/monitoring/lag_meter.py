@@ -16,7 +16,7 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.engine.running_config import RunningConfig
 from esb.engine.tasks import Tasks
 from esb.errors import describe
-from esb.plugin.interfaces import Lag
+from esb.plugin.sources import Lag
 
 INTERVAL_S: Final = 10.0
 """Seconds between two questions to one broker, at least."""

@@ -23,7 +23,7 @@ from esb.engine.ingress.source_runner import sources_of
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe
-from esb.plugin.interfaces import Seek
+from esb.plugin.sources import Seek
 from esb.redaction import printable
 
 SEEK_PATH: Final = "/sources/seek"

@@ -3,8 +3,3 @@
 Begin with `folder.py`, which loads a contract by its name, and `contract.py`, which has the common interface. There is
 one checker for each language: `json_checker.py`, `xsd_checker.py`, `field_checker.py`.
 """
-
-from esb.config.contracts.contract import Contract, field_path
-from esb.config.contracts.folder import ContractFolder
-
-__all__ = ["Contract", "ContractFolder", "field_path"]

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from esb.config.lint.linter import locate_option_error
 from esb.config.model import ComponentSpec, Config, SourceSpec
 from esb.errors import OptionError, Problem
-from esb.plugin.interfaces import AcceptedFormat, Context
+from esb.plugin.context import Context
+from esb.plugin.sources import AcceptedFormat
 
 
 def check_component_files(config: Config, context_of: Callable[[ComponentSpec, str], Context]) -> list[Problem]:

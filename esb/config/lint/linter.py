@@ -49,8 +49,8 @@ from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
 from esb.expressions.syntax_tree import Constant
 from esb.message.tree_path import chooses_items
+from esb.plugin.component import Component
 from esb.plugin.effects import UNKNOWN_EFFECT
-from esb.plugin.interfaces import Component
 from esb.plugin.option_types import DateFormat, Expression, Secret, Template
 from esb.plugin.registry import Registry
 

@@ -17,7 +17,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import message_prefix
 from esb.errors import ConfigError, Problem
 from esb.network.egress import Egress
-from esb.plugin.interfaces import Context
+from esb.plugin.context import Context
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.remote import Remote

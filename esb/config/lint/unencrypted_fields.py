@@ -10,8 +10,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.contracts import Contract
-from esb.config.contracts.contract import field_path
+from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.lint.body_state import expressions_in
 from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge

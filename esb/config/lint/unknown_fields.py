@@ -9,8 +9,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.contracts import field_path
-from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
+from esb.config.contracts.contract import SCHEMATRON_SUFFIXES, field_path
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.schema_expander import contract_files
 from esb.config.lint.contract_shape import UNKNOWN_SHAPE, Shape, TextShape, has_names_for_numbers, read_shape

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.config.maps.scopes import NamedScope, each_use, item_scopes, program_in, value_origin
 from esb.errors import ExpressionError, MissingField, StepTimeout
-from esb.expressions import Optional, Program
+from esb.expressions import Program
 from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.functions import Function
@@ -20,7 +20,7 @@ from esb.expressions.program import EvaluateFunction, build_function, root_of
 from esb.expressions.repetition_codegen import item_origin, known_origins
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
 from esb.expressions.tree_access import unwrap_optional
-from esb.expressions.values import Uint, describe_value
+from esb.expressions.values import Optional, Uint, describe_value
 from esb.message.element_text import element_text, is_attribute
 from esb.message.item_scope import ItemScope
 from esb.message.value_rules import has_no_value

@@ -14,9 +14,8 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.config.toml.usual_words import explain_usual_word
 from esb.message.config_format import ConfigFormat
-from esb.plugin.component import ANY_FIELD, YIELDING_KEYS, Trait
+from esb.plugin.component import ANY_FIELD, RESERVED_KEYS, YIELDING_KEYS, Component, Kind, Trait
 from esb.plugin.extras import install_hint
-from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
 from esb.plugin.registry import PluginFile, Registry
 from esb.plugin.validation import declaration_fault
 

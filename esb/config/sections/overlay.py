@@ -8,8 +8,7 @@ from typing import Any
 from esb.config.model import Place
 from esb.config.toml.diagnostics import Location, SourceMap
 from esb.config.toml.keys import struct_keys
-from esb.plugin.component import YIELDING_KEYS
-from esb.plugin.interfaces import RESERVED_KEYS, Component, Kind
+from esb.plugin.component import RESERVED_KEYS, YIELDING_KEYS, Component, Kind
 
 ComponentNames = Mapping[tuple[Kind, str], Component[Any]]
 """All adapters by kind and name."""

@@ -11,7 +11,7 @@ from esb.config.model import BusSettings, Defaults, Listener, Place
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.toml.positions import KeyPath, Positions
 from esb.config.toml.usual_words import explain_usual_word, find_own_key
-from esb.plugin.interfaces import RESERVED_KEYS
+from esb.plugin.component import RESERVED_KEYS
 
 NAMED_SECTIONS: Final = (
     "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",

@@ -29,7 +29,7 @@ from esb.config.tools.reference import read_words
 from esb.message.config_format import FORMATS
 from esb.message.topic_names import TOPIC_NAME
 from esb.plugin import option_types as units
-from esb.plugin.interfaces import Component
+from esb.plugin.component import Component
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import BUILT_IN_SCHEMES
 

@@ -22,17 +22,18 @@ from esb.network.broker_session import BrokerSession
 from esb.network.client_pool import ClientPool
 from esb.network.consumer import Consumer
 from esb.network.frames import BrokenFrame
-from esb.plugin import interfaces
+from esb.plugin import steps
 from esb.plugin.callers import Caller, Credentials
-from esb.plugin.component import BUS_OPTIONS, TRAITS
+from esb.plugin.codecs import Codec
+from esb.plugin.component import BUS_OPTIONS, TRAITS, Component
+from esb.plugin.context import Context
 from esb.plugin.effects import StepEffect
-from esb.plugin.interfaces import Accepted, Codec, Component, Context, Incoming, Receipt, Reply
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
 from esb.plugin.samples import PeerServer, Sample, Script, SourcePeer
-from esb.plugin.sources import Accept, Lag, Position, Seek, Source
-from esb.plugin.targets import BatchTarget, Target
+from esb.plugin.sources import Accept, Accepted, Incoming, Lag, Position, Seek, Source
+from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
 
 CLASSES: Final[tuple[type, ...]] = (
     Component, Context, Target, BatchTarget, Delivery, Receipt, Reply, ClientPool, Source, Accept, Incoming, Accepted,
@@ -127,7 +128,7 @@ def _declaration_lines() -> Iterator[str]:
 
 
 def _error_lines(words: Mapping[str, list[str]]) -> Iterator[str]:
-    classes = {**vars(interfaces), **vars(errors), "BrokenFrame": BrokenFrame}
+    classes = {**vars(steps), **vars(errors), "BrokenFrame": BrokenFrame}
     yield from ("## Errors", "", _row("name", "is a", "code", "meaning", "example"), _row(*["---"] * 5))
     for name, (meaning, example) in words.items():
         kind = classes[name]

@@ -23,8 +23,8 @@ from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.lookups import LookupOptions
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
+from esb.plugin.component import Component
 from esb.plugin.extras import install_hint
-from esb.plugin.interfaces import Component
 from esb.plugin.registry import Registry, load_plugins
 
 _UNITS: Final = {

@@ -12,7 +12,7 @@ import msgspec
 from esb.config.model import BATCH_FORMS, TargetSpec
 from esb.errors import MessageError, Rejected
 from esb.message.message import HOPS_HEADER, Delivery, hops_of
-from esb.plugin.interfaces import Codec, Envelope, EnvelopeCodec
+from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec
 
 
 class Joined(NamedTuple):

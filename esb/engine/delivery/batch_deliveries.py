@@ -26,7 +26,8 @@ from esb.engine.store.store import Store
 from esb.errors import ExpressionError
 from esb.message.diff import TreeReader
 from esb.message.message import Delivery
-from esb.plugin.interfaces import BatchTarget, Program, Receipt
+from esb.plugin.context import Program
+from esb.plugin.targets import BatchTarget, Receipt
 
 log = logging.getLogger("esb.delivery")
 

@@ -11,9 +11,9 @@ from typing import Any, TypeVar
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Receipt, Target
 from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
+from esb.plugin.targets import Receipt, Target
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")

@@ -26,7 +26,7 @@ from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
-from esb.plugin.interfaces import Receipt
+from esb.plugin.targets import Receipt
 
 log = logging.getLogger("esb.delivery")
 

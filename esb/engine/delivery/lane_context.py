@@ -19,8 +19,8 @@ from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
 from esb.message.masking import Mask
-from esb.plugin.interfaces import Receipt
 from esb.plugin.remote_steps import ROUTE_PREFIX
+from esb.plugin.targets import Receipt
 from esb.plugin.watchdog import Watchdog
 
 

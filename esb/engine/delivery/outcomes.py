@@ -34,8 +34,8 @@ from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describ
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
 from esb.message.masking import Mask
-from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer
+from esb.plugin.targets import Receipt, Reply
 
 log = logging.getLogger("esb.delivery")
 attempts_log = logging.getLogger("esb.delivery.attempts")

@@ -15,7 +15,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
 from esb.message.causes import Cause
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Receipt
+from esb.plugin.targets import Receipt
 
 Result = Receipt | Exception | None
 Deliver = Callable[[Delivery], Awaitable[Receipt | None]]

@@ -14,7 +14,7 @@ from esb.engine.store.records import SentRecord, StoredDelivery
 from esb.message.delivery_marks import planned_values
 from esb.message.exchange import Exchange
 from esb.message.masking import spellings_of
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 from esb.redaction import HIDDEN, MIN_SECRET_CHARS, is_login_header, mask_login
 
 MAX_ANSWER_BYTES: Final = 16_000

@@ -21,7 +21,7 @@ from esb.engine.store.journeys import read_attempts
 from esb.engine.store.records import AttemptRecord, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DeliveryError, MaybeSent
-from esb.plugin.interfaces import Receipt
+from esb.plugin.targets import Receipt
 
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
 """Failures of one member after which it certainly has not got the delivery."""

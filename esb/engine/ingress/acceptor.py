@@ -21,7 +21,7 @@ from esb.engine.ingress.reply_waiter import ReplyWaiter
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage
 from esb.errors import EsbError, StoreError
 from esb.message.source_names import source_name
-from esb.plugin.interfaces import Accepted, Incoming
+from esb.plugin.sources import Accepted, Incoming
 
 SAMPLE_S = 1.0
 """Seconds after which a message is stored in any case: `esb plan`, the search for drift and status need recent ones."""

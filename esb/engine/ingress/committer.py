@@ -21,7 +21,8 @@ from esb.engine.store.outbox.idempotency import behind_refused
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, Stored
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.errors import Closing, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError
-from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Reply
+from esb.plugin.sources import Accepted, Incoming, PlanResult
+from esb.plugin.targets import Reply
 
 _OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.engine.store.records import Acceptance
 from esb.errors import Busy
-from esb.plugin.interfaces import Accepted, Incoming, PlanResult
+from esb.plugin.sources import Accepted, Incoming, PlanResult
 
 
 class Forwarding(Protocol):

@@ -16,8 +16,7 @@ from esb.engine.store.records import Acceptance
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.message.message import Message
-from esb.plugin.interfaces import Incoming, PlanResult
-from esb.plugin.sources import PipelinedAccept
+from esb.plugin.sources import Incoming, PipelinedAccept, PlanResult
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")

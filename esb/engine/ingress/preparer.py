@@ -22,7 +22,7 @@ from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.source_names import SOURCE_KEY, source_number
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are decoded in a thread, so that the event loop goes on."""

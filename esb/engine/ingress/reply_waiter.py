@@ -24,8 +24,8 @@ from esb.engine.staged.store.replies import no_reply_reason
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.store import Store
-from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import requested_route
+from esb.plugin.targets import Reply
 
 
 class ReplyWaiter:

@@ -22,8 +22,8 @@ from esb.engine.routing.planner import Planner
 from esb.errors import EsbError, describe
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
-from esb.plugin.interfaces import AcceptedFormat, Share, Source
 from esb.plugin.members import AdapterMembers
+from esb.plugin.sources import AcceptedFormat, Share, Source
 from esb.plugin.watchdog import Watchdog
 
 _TREE_MEDIA_TYPES: Final = "json"

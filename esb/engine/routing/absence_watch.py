@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from esb.config.contracts import field_path
+from esb.config.contracts.contract import field_path
 from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.routing.previews import IS_PREVIEW
 from esb.engine.routing.route_reads import Point, PointKey, RouteReads

@@ -39,12 +39,12 @@ from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
-from esb.plugin.interfaces import Block, Fold, Step
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
 from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import with_new_names
 from esb.plugin.option_types import AS_KEY, QUOTING, Template
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
+from esb.plugin.steps import Block, Fold, Step
 from esb.redaction import one_line
 
 StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]

@@ -16,8 +16,9 @@ import msgspec
 
 from esb.auth.auths import finish_auth, for_component, open_auth
 from esb.clock import Clock, VirtualClock
-from esb.config.contracts import Contract, ContractFolder
+from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_list import RULE_VARIABLES
+from esb.config.contracts.folder import ContractFolder
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.mapping import CompiledMap, MappedList
@@ -49,12 +50,13 @@ from esb.network.schema_cache import SchemaCache
 from esb.network.schema_registry import SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
-from esb.plugin.context import DecisionTable, TextFormat
-from esb.plugin.interfaces import Auth, Codec, Context, Events, Services
+from esb.plugin.codecs import Codec
+from esb.plugin.context import Auth, Context, DecisionTable, Services, TextFormat
 from esb.plugin.members import CodecMembers
 from esb.plugin.numbering import Acknowledgement, Numbering
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
+from esb.plugin.sources import Events
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import allow_waiting
 from esb.redaction import Secrets

@@ -30,7 +30,7 @@ class CaseMatch(Protocol):
 
 
 class Cases(Protocol):
-    """A compiled case list (esb.expressions.Cases)."""
+    """A compiled case list (esb.expressions.case_list.Cases)."""
 
     def choose(self, scope: Mapping[str, Any], /) -> CaseMatch: ...
 

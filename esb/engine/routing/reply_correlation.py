@@ -17,8 +17,8 @@ from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
-from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.remote_steps import Answer, requested_route
+from esb.plugin.targets import Receipt, Reply
 
 _json = msgspec.json.Encoder().encode
 _encode_reply = msgspec.msgpack.Encoder().encode

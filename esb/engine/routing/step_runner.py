@@ -24,9 +24,10 @@ from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, de
 from esb.expressions.key_template import KeyTemplate, former_text
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
-from esb.plugin.interfaces import Dropped, Parked, Version
 from esb.plugin.numbering import Numbering
 from esb.plugin.remote_steps import Answer, RemoteStep
+from esb.plugin.sources import Version
+from esb.plugin.steps import Dropped, Parked
 from esb.plugin.watchdog import name_if_slow
 
 T = TypeVar("T")

@@ -36,7 +36,8 @@ from esb.expressions.key_template import former_text
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
-from esb.plugin.interfaces import Codec, Fold, Folded
+from esb.plugin.codecs import Codec
+from esb.plugin.steps import Fold, Folded
 
 LAST_PLACE = 2**63 - 1
 """A place after all others."""

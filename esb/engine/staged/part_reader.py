@@ -28,7 +28,7 @@ from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
 from esb.message.ids import NumberedUids
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
-from esb.plugin.interfaces import Codec
+from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
 

@@ -23,7 +23,7 @@ from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody, NewMessage
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded, Headers, Message, hops_of
-from esb.plugin.interfaces import Codec, HeadedCodec
+from esb.plugin.codecs import Codec, HeadedCodec
 
 UNJOINED = "unjoined"
 """Set in `source.gathered` of a message whose stored body is the array of its group's items."""

@@ -33,7 +33,7 @@ from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.message import PROBE_HEADER
-from esb.plugin.interfaces import PlanResult
+from esb.plugin.sources import PlanResult
 
 MAX_NAMED_PARTS: Final = 10
 """Parts of one chunk that get a line of their own: a wrong file has no good row."""

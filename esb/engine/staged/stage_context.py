@@ -18,7 +18,7 @@ from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe
-from esb.plugin.interfaces import Codec
+from esb.plugin.codecs import Codec
 from esb.plugin.watchdog import Watchdog
 
 WrapStage = Callable[[AbstractContextManager[None], OpenMessage], AbstractContextManager[None]]

@@ -16,7 +16,7 @@ from esb.engine.staged.stage_context import StageContext
 from esb.engine.staged.store.stages import stages_of
 from esb.engine.store.records import NewMessage
 from esb.engine.tasks import Tasks
-from esb.plugin.interfaces import PlanResult
+from esb.plugin.sources import PlanResult
 
 
 class StagedWork:

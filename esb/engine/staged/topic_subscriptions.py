@@ -19,7 +19,7 @@ from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe
-from esb.plugin.interfaces import Events, Incoming
+from esb.plugin.sources import Events, Incoming
 
 log = logging.getLogger("esb.sources")
 

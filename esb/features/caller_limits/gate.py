@@ -23,7 +23,7 @@ from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Prob
 from esb.features.caller_limits.counts import CallerCounts, CountCall
 from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
 from esb.features.caller_limits.slots import CallerSlots, Grant
-from esb.plugin.interfaces import Accepted, Incoming, Version
+from esb.plugin.sources import Accepted, Incoming, Version
 
 MAX_WAIT_S: Final = 2.0
 """Time for which a batch waits for tokens. Then its source gets the results, so that it can acknowledge."""

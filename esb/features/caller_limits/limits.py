@@ -16,7 +16,7 @@ from esb.clock import Clock, SystemClock
 from esb.config.model import SourceSpec
 from esb.errors import Busy, OverLimit
 from esb.features.caller_limits.slots import Allowance, CallerSlots, Grant
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 log = logging.getLogger("esb.sources")
 

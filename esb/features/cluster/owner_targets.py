@@ -12,7 +12,8 @@ from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.sections.stateful import is_stateful
 from esb.engine.staged.store.aggregates import GroupKey
 from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX
-from esb.plugin.interfaces import Component, Context
+from esb.plugin.component import Component
+from esb.plugin.context import Context
 
 PARTITION_COUNT = 8
 """Partitions of the order keys of a group."""

@@ -20,7 +20,7 @@ from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.message.source_names import receiving_source, source_name
-from esb.plugin.interfaces import Accept, Incoming
+from esb.plugin.sources import Accept, Incoming
 
 MAX_GROUPS: Final = 50
 IDS_PER_GROUP: Final = 5

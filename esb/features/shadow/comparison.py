@@ -19,7 +19,7 @@ from esb.features.shadow import queries
 from esb.message.delivery_marks import PAIR_KEY
 from esb.message.diff import TreeReader, answer_reader, changed_values, describe_changes
 from esb.message.masking import Mask
-from esb.plugin.interfaces import Receipt
+from esb.plugin.targets import Receipt
 
 MAX_ANSWER_BYTES: Final = 16_384
 """Bytes of an answer that are stored. Longer answers are compared by their hash only."""

@@ -21,7 +21,7 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, StoredDelivery
 from esb.errors import EsbError
 from esb.features.tracing.otlp_tracer import TRACE_HEADERS, Span, Tracer
-from esb.plugin.interfaces import Accepted, Incoming
+from esb.plugin.sources import Accepted, Incoming
 
 T = TypeVar("T")
 Results = Sequence[Accepted | Exception]

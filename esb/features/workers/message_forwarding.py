@@ -27,7 +27,8 @@ from esb.features.workers.ownership import Ownership
 from esb.features.workers.rpc import RETRY_AFTER_S
 from esb.features.workers.worker_group import WorkerGroup
 from esb.message.ids import uid_of_source_id
-from esb.plugin.interfaces import Accepted, Incoming, PlanResult, Position, Reply, Version
+from esb.plugin.sources import Accepted, Incoming, PlanResult, Position, Version
+from esb.plugin.targets import Reply
 
 HELD_S: Final = 1.0
 """Seconds after its last message in which a partition is taken to be still with this worker."""

@@ -7,7 +7,7 @@ import hashlib
 
 from esb.config.model import Config
 from esb.features.cluster.route_groups import group_routes
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 
 def key_owner(key: str, count: int) -> int:

@@ -25,7 +25,7 @@ from esb.features.workers.message_forwarding import (
     to_result,
 )
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.interfaces import Accept, PlanResult
+from esb.plugin.sources import Accept, PlanResult
 
 
 class RequestHandler:

@@ -20,7 +20,7 @@ from esb.features.workers.ownership import Ownership
 from esb.features.workers.rpc_server import AllWorkers, RequestHandler
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.interfaces import Share
+from esb.plugin.sources import Share
 
 
 def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:

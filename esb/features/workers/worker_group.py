@@ -21,7 +21,7 @@ from esb.config.sealed_files import seal_for
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
 from esb.features.workers.rpc import WorkerClient, serve
-from esb.plugin.interfaces import Share
+from esb.plugin.sources import Share
 
 POLL_INTERVAL_S = 0.5
 """Seconds between two attempts to get a lease that another worker holds."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from esb.engine.store.records import NewMessage, Stored
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.errors import ConfigError, Problem
-from esb.plugin.interfaces import Accepted
+from esb.plugin.sources import Accepted
 from esb.testing.harness import RARE_MAINTENANCE_S, Double, Harness, open_config_harness
 
 MAX_VIRTUAL_S = 30 * 86400.0

@@ -13,8 +13,9 @@ from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
 from esb.engine.format_notes import format_reason
 from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
 from esb.errors import Conflict, Invalid
-from esb.plugin.interfaces import Accepted, Reply
 from esb.plugin.option_types import Duration
+from esb.plugin.sources import Accepted
+from esb.plugin.targets import Reply
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
 from esb.testing.harness import Harness, Received
 

@@ -12,7 +12,8 @@ from typing import Any, Final
 from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import DecodeError, EncodeError, EsbError, MessageError, describe
 from esb.message.message import Part
-from esb.plugin.interfaces import RESERVED_KEYS, Codec
+from esb.plugin.codecs import Codec
+from esb.plugin.component import RESERVED_KEYS
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
 from esb.testing.plugin_checks.trial import OPENS, Trial

@@ -16,10 +16,11 @@ from esb.errors import ConfigError, MessageError, describe
 from esb.expressions import Environment, ExpressionProblems
 from esb.message.ids import new_uid
 from esb.message.message import Headers, Message
-from esb.plugin.interfaces import Block, Component, Dropped, Fold, Folded, Parked
+from esb.plugin.component import Component
 from esb.plugin.old_names import with_new_names
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import RemoteStep, SerialStep
+from esb.plugin.steps import Block, Dropped, Fold, Folded, Parked
 from esb.redaction import HIDDEN
 from esb.testing.plugin_checks.codecs import check_codec
 from esb.testing.plugin_checks.examples import Example

@@ -16,7 +16,7 @@ from esb.config.model import Config
 from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import ConfigError, Problem
 from esb.message.config_format import LATEST_FORMAT
-from esb.plugin.interfaces import RESERVED_KEYS, Component
+from esb.plugin.component import RESERVED_KEYS, Component
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import requested_route

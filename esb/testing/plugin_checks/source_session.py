@@ -16,8 +16,8 @@ from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices, Health
 from esb.errors import Busy, EsbError, MessageError, describe
 from esb.plugin.component import ANY_FIELD, Component
-from esb.plugin.interfaces import Accepted, Incoming, PlanResult
 from esb.plugin.samples import SourcePeer, Verdict
+from esb.plugin.sources import Accepted, Incoming, PlanResult
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.trial import Trial

@@ -19,8 +19,8 @@ from esb.errors import DeliveryError, MaybeSent, MessageError, Rejected, Throttl
 from esb.message.exchange import Exchange
 from esb.message.ids import new_uid
 from esb.message.message import Delivery, Headers, Message
-from esb.plugin.interfaces import BatchTarget, Receipt
 from esb.plugin.samples import Move, Script
+from esb.plugin.targets import BatchTarget, Receipt
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, NotOpened, Trial

@@ -15,7 +15,7 @@ from esb.config.model import ComponentSpec, Config
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, describe, failing_line
 from esb.plugin.blocking_adapter import open_component
-from esb.plugin.interfaces import Component
+from esb.plugin.component import Component
 from esb.plugin.registry import Registry
 from esb.plugin.samples import Sample
 from esb.testing.plugin_checks.examples import Example

@@ -23,7 +23,7 @@ from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import DecodeError, MessageError
 from esb.message.message import Decoded
-from esb.plugin.interfaces import Codec
+from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
 from esb.redaction import is_login_header
 from esb.testing.recordings.anonymizer import Anonymizer

@@ -12,8 +12,8 @@ from esb.config.model import Config
 from esb.engine.store.journeys import read_journey
 from esb.errors import MessageError, Rejected
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Receipt, Reply
 from esb.plugin.registry import Registry
+from esb.plugin.targets import Receipt, Reply
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S
 from esb.testing.harness import RARE_MAINTENANCE_S, Double, Harness, open_config_harness
 from esb.testing.recordings.folder import Recorded, Recording, media_type_of

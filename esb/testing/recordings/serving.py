@@ -14,8 +14,10 @@ from esb.clock import SystemClock
 from esb.config.model import ComponentSpec, Config, TargetSpec
 from esb.engine.routing.component_services import BusServices
 from esb.network.options import PoolOptions, PortOptions
-from esb.plugin.interfaces import Accepted, Component, Incoming, Reply
+from esb.plugin.component import Component
 from esb.plugin.registry import Registry
+from esb.plugin.sources import Accepted, Incoming
+from esb.plugin.targets import Reply
 from esb.testing.recordings.folder import Recorded, Recording, media_type_of
 
 _OF_ONE_SIDE = frozenset({*PoolOptions.__struct_fields__, *PortOptions.__struct_fields__})

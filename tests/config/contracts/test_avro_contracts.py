@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.contract_messages import message
 
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.review import find_incompatibilities
 from esb.errors import OptionError
 

@@ -9,7 +9,7 @@ import pytest
 from lxml import etree
 from support.contract_messages import message
 
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ import pytest
 from support.small_configs import BEGIN, registry, written
 
 from esb.clock import SystemClock
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.review import check_contracts, find_incompatibilities
 from esb.config.contracts.versions import sort_versions
 from esb.config.loader import load

@@ -14,7 +14,8 @@ from esb_plugins.steps.check import Check
 from support.contract_messages import message
 from support.remote_schemas import put_into
 
-from esb.config.contracts import ContractFolder, field_path
+from esb.config.contracts.contract import field_path
+from esb.config.contracts.folder import ContractFolder
 from esb.errors import DecodeError, Invalid, MessageError, OptionError
 
 ORDER = {

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from support.paths import ROOT
 
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.errors import Invalid, Problem
 from esb.message.message import Headers, Message
 from esb.testing.harness import open_harness

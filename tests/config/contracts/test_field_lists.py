@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.contract_messages import message
 
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.config.lint.contract_shape import read_shape
 from esb.errors import ConfigError, MessageError, Problem
 

@@ -10,7 +10,7 @@ from support.shapes import environment, hl7, message_of
 from support.small_configs import loaded
 
 from esb.admin.access.redactor import Redactor
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.testing.harness import open_harness
 
 ADT = """

@@ -9,7 +9,7 @@ import pytest
 from support.contract_messages import message
 from support.registry_schemas import write_files
 
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.review import find_incompatibilities
 from esb.errors import OptionError
 

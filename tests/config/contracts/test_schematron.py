@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from support.stylesheets import XSL, checked, config, outcome, sheet, write_files
 
 from esb.cli.contracts import contracts
-from esb.config.contracts import ContractFolder
+from esb.config.contracts.folder import ContractFolder
 from esb.errors import OptionError, Problem
 from esb.message.message import Headers, Message
 from esb.testing.harness import open_harness

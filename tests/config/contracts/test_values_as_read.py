@@ -11,8 +11,9 @@ import pytest
 from support.contract_messages import message
 from support.small_configs import errors
 
-from esb.config.contracts import Contract, ContractFolder
+from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_list_parser import read_field_list
+from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.unused_lines import MAX_SKIPS
 from esb.errors import ConfigError
 

@@ -14,7 +14,8 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import Invalid
-from esb.plugin.interfaces import Incoming, Reply
+from esb.plugin.sources import Incoming
+from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_harness
 
 HEAD = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n[map.pay]\nsum = "body.sum * 2"\n'

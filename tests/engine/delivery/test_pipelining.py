@@ -32,7 +32,7 @@ from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.delivery_marks import PAIR_KEY
 from esb.message.exchange import Exchange
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 from esb.testing.harness import open_harness
 
 BODIES = [b'{"n": %d}' % number for number in range(6)]

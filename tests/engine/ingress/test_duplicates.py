@@ -15,8 +15,8 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Conflict
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

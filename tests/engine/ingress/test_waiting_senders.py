@@ -13,8 +13,8 @@ from esb import Incoming
 from esb.config.loader import load
 from esb.engine.ingress.acceptor import Acceptor
 from esb.errors import ConfigError
-from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.targets import Reply
 from esb.testing.harness import open_harness
 
 CONFIG = """

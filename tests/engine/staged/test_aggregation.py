@@ -28,8 +28,8 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import NewMessage, Stored
 from esb.engine.store.sqlite.inflight_journal import encode_key
 from esb.engine.store.startup import count_crashes
-from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 BEGIN = 'esb = 1\n[bus]\nname = "rounds"\n[defaults]\nowner = "tests@example.org"\n[target.x]\nmemory = "x"\n'

@@ -20,8 +20,8 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import Rejected
-from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.targets import Reply
 from esb.testing.config_tests import restrict_to_routes
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 

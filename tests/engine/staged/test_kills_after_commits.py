@@ -14,7 +14,7 @@ from support.kills_after_commits import deaths, taken
 from esb.clock import VirtualClock
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 from esb.testing.harness import Answer, Harness, open_config_harness, open_harness
 
 pytestmark = pytest.mark.slow

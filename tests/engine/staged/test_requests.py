@@ -24,8 +24,9 @@ from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Rejected, StoreError
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Incoming, Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
+from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

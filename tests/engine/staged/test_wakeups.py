@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from esb.engine.staged.stage_loop import StageLoop
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 1

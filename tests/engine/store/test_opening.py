@@ -29,7 +29,7 @@ from esb.engine.store.reader import Readers, open_reader
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.sqlite.inflight_journal import SLOTS, InflightJournal, decode_row
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 
 
 def sqlite_threads() -> list[str]:

@@ -22,7 +22,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.retention import RetentionTimes
 from esb.engine.store.store import Store
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 
 DAY = 86400.0
 

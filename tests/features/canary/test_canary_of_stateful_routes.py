@@ -17,8 +17,8 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.features.canary.control import start_configured
 from esb.features.canary.slot import CanarySlot
-from esb.plugin.interfaces import Reply
 from esb.plugin.registry import load_plugins
+from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 CONFIG = """esb = 1

@@ -26,7 +26,7 @@ from esb.features.workers.message_forwarding import MessageForwarding
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker import WorkerPlacement
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.interfaces import Incoming, Share
+from esb.plugin.sources import Incoming, Share
 from esb.testing.harness import open_harness
 
 ROUTE = '[route.orders]\nfrom = { memory = "in" }\nto = ["erp"]\n'

@@ -18,8 +18,8 @@ from esb.errors import ConfigError, EsbError
 from esb.features.quality.counters import QualityCounters
 from esb.features.quality.endpoints import score_routes
 from esb.features.quality.sender_digests import SenderDigests
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 CONFIG = """

@@ -23,8 +23,8 @@ from esb.features.canary.trial import CanaryTrial
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
 from esb.features.workers.workers_api import WorkersClient
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 from esb.testing.harness import Double, with_doubles, write_config
 
 HEAD = """esb = 1

@@ -15,8 +15,8 @@ from esb.features.cluster.route_groups import group_routes
 from esb.features.workers.ownership import Ownership, source_message_owner
 from esb.features.workers.supervisor import NO_NODE, worker_config
 from esb.features.workers.worker_group import SourceShare, WorkerGroup
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 
 HEAD = """
 esb = 1

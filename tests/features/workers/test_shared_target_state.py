@@ -13,8 +13,8 @@ from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 from esb.testing.harness import Double, with_doubles, write_config
 
 CONFIG = (

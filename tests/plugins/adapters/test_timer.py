@@ -13,7 +13,8 @@ from support.waiting import until_tasks_wait
 
 from esb.clock import VirtualClock
 from esb.errors import Invalid
-from esb.plugin.interfaces import Accepted, Context, Incoming
+from esb.plugin.context import Context
+from esb.plugin.sources import Accepted, Incoming
 
 
 class Kept:

@@ -18,7 +18,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Invalid
 from esb.message.masking import Mask
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 from esb.plugin.watchdog import Watchdog
 from esb.testing.harness import Harness, open_harness
 

@@ -18,8 +18,8 @@ from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.selects import select_value
-from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
+from esb.plugin.targets import Reply
 
 _TOP = f"""WITH RECURSIVE up (id, parent, made, stage) AS (SELECT id, parent, made, stage FROM message WHERE id = ?
 UNION ALL SELECT m.id, m.parent, m.made, up.stage || m.stage FROM message m JOIN up ON m.id = up.parent

@@ -13,8 +13,8 @@ from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDeli
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, hops_of
-from esb.plugin.interfaces import Reply
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
+from esb.plugin.targets import Reply
 
 _REQUESTER = "SELECT coalesce(root, id), caller, table_hash FROM message WHERE id = ?"
 _reply = msgspec.msgpack.Decoder(Reply).decode

@@ -28,8 +28,8 @@ from esb.features.cluster.nodes.consumer import DeliveryConsumer
 from esb.features.cluster.owner_targets import LOCK_POLL_S, order_key
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
-from esb.plugin.interfaces import Receipt
 from esb.plugin.remote_steps import Answer
+from esb.plugin.targets import Receipt
 
 _ANSWER = "INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)"
 _KNOWN = "SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"

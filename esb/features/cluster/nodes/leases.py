@@ -16,7 +16,7 @@ from esb.engine.ingress.source_runner import SourceState, runs_on_one_node
 from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.interfaces import Broker
 from esb.features.cluster.rabbitmq.topology import Topology
-from esb.plugin.interfaces import Share
+from esb.plugin.sources import Share
 
 log = logging.getLogger("esb.cluster")
 

@@ -30,7 +30,7 @@ from esb.features.cluster.rabbitmq.topic_exchange import (
 )
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.cluster.store import refused_events
-from esb.plugin.interfaces import Events, Incoming
+from esb.plugin.sources import Events, Incoming
 
 log = logging.getLogger("esb.cluster")
 

@@ -26,7 +26,7 @@ from esb.features.cluster.rabbitmq import encrypted_frames
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.encrypted_frames import HEALTH_COMPONENT, UNREADABLE_REASON, FrameCipher
 from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 URL = "amqp://127.0.0.1:1/"
 QUEUE = "g.target.erp"

@@ -33,7 +33,7 @@ from esb.features.cluster.rabbitmq.wire_format import (
 )
 from esb.features.cluster.store import broker_sent
 from esb.message.message import Delivery
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 
 URL = "amqp://127.0.0.1:1/"
 QUEUE = "g.target.erp"

@@ -12,7 +12,7 @@ from support.waiting import until
 
 from esb.features.shadow import queries
 from esb.features.shadow.comparison import compare_stored
-from esb.plugin.interfaces import Reply
+from esb.plugin.targets import Reply
 
 CONFIG = (
     BEGIN + '[target.old]\nmemory = "old"\n[target.new]\nmemory = "new"\n'

@@ -16,8 +16,8 @@ from esb.admin.monitoring.lag_meter import SourceLags
 from esb.config.loader import load
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
-from esb.plugin.interfaces import Incoming
 from esb.plugin.registry import load_plugins
+from esb.plugin.sources import Incoming
 from esb.testing.harness import write_config
 
 

@@ -17,7 +17,7 @@ from support.waiting import until
 from esb.engine.bus import Bus
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from support.waiting import until
 
 from esb.engine.bus import Bus
 from esb.engine.store.journeys import read_journey
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 
 def config_text(guarded: Guarded, folder: Path, *, ca: str = "ca", cert: str = "client", vhost: str = QUOTED) -> str:

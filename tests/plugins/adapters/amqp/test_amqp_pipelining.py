@@ -28,7 +28,7 @@ from esb.engine.store import unsaved_messages
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.store import Store
 from esb.errors import Busy
-from esb.plugin.interfaces import Incoming
+from esb.plugin.sources import Incoming
 
 SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
 

@@ -12,7 +12,7 @@ from support.plugin_context import FakeServices, make_context, options_of
 
 from esb import DecodeError
 from esb.config.tables.csv_cells import Mark, cell_number
-from esb.expressions import read_number
+from esb.expressions import cleansing
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_a_text_that_is_no_number_stays_one(text: str, mark: Mark) -> None:
 
 
 def test_a_fraction_without_its_zero_is_a_number_in_expressions_too() -> None:
-    assert (read_number(",5", ","), read_number("-.25", ".")) == (Decimal("0.5"), Decimal("-0.25"))
+    assert (cleansing.decimal(",5", ","), cleansing.decimal("-.25", ".")) == (Decimal("0.5"), Decimal("-0.25"))
 
 
 @pytest.mark.parametrize(("text", "value"), [("0.125", "0.125"), ("-0.500", "-0.5"), ("20.75-", "-20.75")])
