@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 from datetime import date, timedelta
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Any
 from urllib.parse import quote as percent
 
 from esb.errors import ExpressionError
@@ -13,7 +13,6 @@ from esb.expressions.conversions import to_string
 from esb.expressions.values import Optional, describe_value
 from esb.message.element_text import element_text
 
-Quote = Literal["url", "header", "html", "file", "topic"]
 _FORBIDDEN = {"header": "\r\n\0", "file": "/\\\0", "topic": "/+#\0"}
 _PLACES = {"header": "a header", "file": "a file's name", "topic": "one level of a topic"}
 

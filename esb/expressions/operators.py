@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from datetime import date, datetime, timedelta
-from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_EVEN, Context, Decimal, DecimalException, Inexact, InvalidOperation
+from decimal import ROUND_HALF_EVEN, Context, Decimal, DecimalException, Inexact, InvalidOperation
 from decimal import Overflow as DecimalOverflow
 from decimal import Underflow as DecimalUnderflow
 from operator import ge, gt, le, lt
@@ -32,7 +32,6 @@ EXACT_CONTEXT: Final = Context(prec=1000, rounding=ROUND_HALF_EVEN, Emin=-9999, 
 """Sums, differences and products of decimals are exact. Over 1000 digits are an error."""
 DIVISION_CONTEXT: Final = Context(prec=34, rounding=ROUND_HALF_EVEN, Emin=-9999, Emax=9999, traps=_TRAPS)
 """Quotients have 34 digits, like decimal128."""
-PARSING_CONTEXT: Final = Context(prec=1000, Emin=MIN_EMIN, Emax=MAX_EMAX)
 MAX_LENGTH: Final = 50_000_000
 """Length limit of a text or a list that an expression creates."""
 

@@ -32,7 +32,6 @@ _PRECEDENCE: Final = {
     "==": 3, "!=": 3, "<": 3, "<=": 3, ">": 3, ">=": 3, "in": 3,
     "+": 4, "-": 4, "*": 5, "/": 5, "%": 5,
 }  # fmt: skip
-_UNARY_PRECEDENCE: Final = 6
 _OPERATOR_WORDS: Final = {
     "and": "&&",
     "or": "||",

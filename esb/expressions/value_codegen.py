@@ -271,7 +271,7 @@ def _in(compiler: Compiler, node: Call) -> str:
     name, literals = operands.read(item), comparison_codegen.literal_items(container)
     function = operands.function("equality", _cel_in, comparisons.is_among)
     if literals is not None:
-        return _in_literals(compiler, node, name, literals, function, raises=operands.raises)
+        return _in_literals(compiler, node, name, literals, function)
     as_key = repeated.is_key_literal(item)
     listed = operands.read(container, lambda: repeated.listed(compiler, container, kind="in", as_key=as_key))
     repeated.refuse_several(compiler, container, name)
@@ -281,7 +281,7 @@ def _in(compiler: Compiler, node: Call) -> str:
     return compiler.assign(f"{function}({compiler.scope}, {name}, {listed}, {compiler.meter()})", node)
 
 
-def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str, *, raises: bool) -> str:
+def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str) -> str:
     """`item in [...]`: a set lookup for a text or a whole number that has only one spelling."""
     kinds, result = {type(value) for value in values}, compiler.new_name("r")
     known = compiler.constant(frozenset(values)) if kinds in ({str}, {int}) else ""

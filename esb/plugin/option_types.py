@@ -294,7 +294,6 @@ class DateFormat(str):
 
 _REFUSED_ENCODINGS: Final = ("utf-7", "iso2022", "hz", "unicode-escape", "raw-unicode-escape", "punycode", "idna")
 
-OPTION_TYPES: Final = (Duration, Size, Rate, Percent, Expression, Template, Secret, Encoding, DateFormat)
 _TEXT_TYPES: Final = (Expression, *QUOTING, Secret, DateFormat)
 
 
@@ -313,12 +312,3 @@ def decode_option(kind: type, value: Any) -> Any:
             raise ValueError('a secret is given by reference; write "secret:NAME" and declare NAME under [secrets]')
         return kind(value)
     raise ValueError(f"no option can have the type {kind.__name__}")
-
-
-def encode_option(value: Any) -> Any:
-    """msgspec's `enc_hook`: writes the value as in the configuration, and a secret as `***`."""
-    if isinstance(value, Secret):
-        return "***"
-    if isinstance(value, OPTION_TYPES):
-        return str(value)
-    raise ValueError(f"cannot write a {type(value).__name__} into a configuration")

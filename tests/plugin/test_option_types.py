@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.option_values import encode_option
 
 from esb.plugin.option_types import (
     Duration,
@@ -15,7 +16,6 @@ from esb.plugin.option_types import (
     Template,
     UrlTemplate,
     decode_option,
-    encode_option,
 )
 
 
