@@ -194,13 +194,10 @@ class Planner:
                 messages = self._steps.run(steps, messages, context)
             yield
             state, reason, cause = _STAGED if stage else self._route_messages(messages, message, context)
-        except Invalid as refusal:
-            if may_refuse:
-                self._mask_refusal(message, refusal, context)
-                raise
-            failed = self._record_failure(message, body, made, refusal, context)
-            return Plan(replace(failed, keys=context.keys), key, context.version, context.other_key)
         except PLUGIN_ERRORS as error:
+            if may_refuse and isinstance(error, Invalid):
+                self._mask_refusal(message, error, context)
+                raise
             failed = self._record_failure(message, body, made, error, context)
             return Plan(replace(failed, keys=context.keys), key, context.version, context.other_key)
         new = self._record(message, body, made, state, reason, context, cause)
