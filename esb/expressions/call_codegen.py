@@ -22,10 +22,11 @@ from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
 
 
-class Compiler(presence_codegen.Compiler, conversion_codegen.Compiler, Protocol):
+class Compiler(presence_codegen.Compiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     compared_sizes: dict[int, int]
+    reads_decimals: bool
 
 
 def compile_call(compiler: Compiler, node: Call, function: Function | None) -> str:

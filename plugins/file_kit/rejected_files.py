@@ -19,10 +19,10 @@ _WORKBOOK_NAME: Final = re.compile(r"(.*)\.xls[xm](\.\w+)?", re.IGNORECASE | re.
 def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
     """The content of each file by its name: JSON Lines or a workbook for a file with such an ending, else CSV."""
     if rejected_lines.is_json_lines(name):
-        return rejected_lines.format_rejected(name, rejected)
+        return rejected_lines.format_rejected_lines(name, rejected)
     if workbook := _WORKBOOK_NAME.fullmatch(name):
         with suppress(ImportError, MessageError):  # another codec has made the rows
-            from esb_plugins.formats.xlsx.row_parts import format_rejected
+            from esb_plugins.formats.xlsx import row_parts
 
-            return {fit_name(workbook[1], ".bad.xlsx"): format_rejected(rejected)}
+            return {fit_name(workbook[1], ".bad.xlsx"): row_parts.format_rejected(rejected)}
     return {fit_name(name.removesuffix(".csv"), ".bad.csv"): rejected_rows.format_rejected(rejected)}

@@ -13,7 +13,7 @@ def is_json_lines(name: str) -> bool:
     return name.lower().endswith((".jsonl", ".ndjson"))
 
 
-def format_rejected(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
+def format_rejected_lines(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
     """`NAME.bad.jsonl` with the lines as they came, and `NAME.bad.jsonl.reason.txt` with their reasons."""
     stem, _, ending = name.rpartition(".")
     encoding = "utf-16" if rejected[0][1].startswith(codecs.BOM_UTF16) else "latin-1"  # latin-1 keeps any bytes

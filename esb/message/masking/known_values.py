@@ -17,7 +17,7 @@ _MIN_CHARS_IN_WORD: Final = 8
 _MIN_CUT_CHARS: Final = 16
 """The beginning of a value that is recognised where an error has cut the value."""
 _REST_OF_WORD: Final = re.compile(r"[\w+/=]*", re.ASCII)
-_MAX_NESTING: Final = 3
+_MAX_VALUE_NESTING: Final = 3
 _MAX_SEARCHED_HEADS: Final = 100
 _SAME: Final = (("İ", "i"), ("ς", "σ"), ("+", " "), ("'", '"'), ("`", '"'))
 
@@ -66,7 +66,7 @@ class KnownValues:
         if not self._origins:
             return text
         pieces, done = [], 0
-        for start, end, origin in sorted(self._find(text, _MAX_NESTING), key=lambda hit: (hit[0], -hit[1])):
+        for start, end, origin in sorted(self._find(text, _MAX_VALUE_NESTING), key=lambda hit: (hit[0], -hit[1])):
             if start >= done:
                 pieces += [text[done:start], alias(*origin)]
             if end > done:
