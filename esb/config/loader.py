@@ -54,7 +54,7 @@ from esb.config.stored_tables import read_stored_tables
 from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, suggest_name
-from esb.config.toml.usual_words import explain_usual_word
+from esb.config.toml.keys import explain_usual_word
 from esb.errors import ConfigError, Problem
 from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.plugin.registry import Registry

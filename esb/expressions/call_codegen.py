@@ -3,12 +3,16 @@ arguments, so that the usual call pays nothing for the conversion."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
-from esb.expressions import conversion_codegen, presence_codegen
+from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.collection_functions import index_in
+from esb.expressions.conversions import to_int
+from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.format_function import format_text, format_values
 from esb.expressions.functions import Function, size
 from esb.expressions.list_functions import reverse
@@ -20,6 +24,34 @@ from esb.expressions.value_lists import BY_VALUE, choose_function
 from esb.message.absent_list import is_list_of
 from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
+
+NAMESPACE: Final[Mapping[str, Any]] = {
+    "SMALL_INTS": {str(number): number for number in range(1000)},
+    # Three decimal places can be thousands, and zero loses its sign.
+    "is_plain_decimal": re.compile(r"(?:-(?=[0.]*+[1-9])|)[0-9]{1,40}+(?:\.[0-9][0-9]?+|)").fullmatch,
+    "getattr": getattr,
+}
+POINT_LINE: Final = ' has_point = getattr(s, "decimal_mark", "") != ","'
+"""The first line of a function that reads decimals."""
+
+
+def compile_conversion(compiler: Compiler, node: Call, function: Function) -> tuple[str, str] | None:
+    """Generates `int(x)` and `decimal(x)` with a fast path for texts of digits only, which most fields of XML and CSV
+    have. Returns the code of a conversion that has a fast path, and that of its argument. None for any other call."""
+    call = function.call_in_scope or function.call
+    if call not in (to_int, decimal_of_file) or len(node.arguments) != 1:
+        return None
+    if isinstance(node.arguments[0], Constant) or node.arguments[0].type not in ("dyn", "string"):
+        return None
+    name = compiler.atom(node.arguments[0])
+    scalar = f"operand_text({name}) if type({name}) is dict else {name}"
+    if call is to_int:
+        short, condition = f"SMALL_INTS[{name}]", f"{name} in SMALL_INTS"
+    else:
+        compiler.reads_decimals = True
+        short, condition = f"Decimal({name})", f"has_point and is_plain_decimal({name})"
+    general = f"{compiler.constant(call)}({'' if call is to_int else f'{compiler.scope}, '}{scalar})"
+    return f"{short} if type({name}) is str and {condition} else {general}", scalar
 
 
 class Compiler(presence_codegen.Compiler, Protocol):
@@ -38,7 +70,7 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     if not is_new(node) and node.name == "orValue" and getattr(node.arguments[1], "value", None) == "":
         compiler.exact_optionals.add(id(node.arguments[0]))  # an empty text has the same result in both formats
     before = [compiler.scope] if function.wants_scope or function.call_in_scope is not None else []
-    if (converted := conversion_codegen.compile_conversion(compiler, node, function)) is not None:
+    if (converted := compile_conversion(compiler, node, function)) is not None:
         called, arguments = converted[0], [converted[1]]
     else:
         arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]

@@ -17,7 +17,6 @@ from esb.errors import BudgetExceeded, ExpressionError, StepTimeout
 from esb.expressions import (
     call_codegen,
     comparison_codegen,
-    conversion_codegen,
     invariants,
     operators,
     presence_codegen,
@@ -71,7 +70,7 @@ _CALLED_MODULES: Final = (access, operators, repetitions, selectors, invariants)
 _NAMESPACE: Final[Mapping[str, Any]] = {
     "__builtins__": {},
     **{function.__name__: function for module in _CALLED_MODULES for function in module.FUNCTIONS},
-    **conversion_codegen.NAMESPACE,
+    **call_codegen.NAMESPACE,
     **{function.__name__: function for function in _OF_FORMAT_2},
     "Meter": operators.Meter,
     "ExpressionError": ExpressionError,
@@ -160,7 +159,7 @@ class ExpressionCompiler:
         return "\n".join(line.text for line in self.module_lines)
 
     def _add_function(self, head: str) -> None:
-        start = [head, conversion_codegen.POINT_LINE] if self.reads_decimals else [head]
+        start = [head, call_codegen.POINT_LINE] if self.reads_decimals else [head]
         start += [invariants.MEMO_LINE] if self._uses_memo else []
         self.module_lines += [*map(Line, start), *self._lines]
 

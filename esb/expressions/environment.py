@@ -17,9 +17,8 @@ from esb.expressions.date_functions import DateFunctions
 from esb.expressions.functions import STANDARD, Function, key_functions, plugin_functions
 from esb.expressions.lexer import syntax_error
 from esb.expressions.parser import parse, parse_placeholder
-from esb.expressions.program import Program
+from esb.expressions.program import Program, TemplateProgram
 from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
-from esb.expressions.templates import TemplateProgram
 from esb.expressions.time_checks import TimeChecks
 from esb.expressions.time_functions import GETTERS
 from esb.expressions.type_checker import TypeChecker

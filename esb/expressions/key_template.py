@@ -9,10 +9,9 @@ from msgspec import Struct
 
 from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
-from esb.expressions.program import Program
+from esb.expressions.program import Program, TemplateProgram
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Call, ListLiteral, Macro
-from esb.expressions.templates import TemplateProgram
 from esb.expressions.values import Optional
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text

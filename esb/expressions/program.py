@@ -10,7 +10,7 @@ from typing import Any, Final
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.codegen import CODE_FILE_NAME, NEVER_ABSORBED, ExpressionCompiler
 from esb.expressions.error_mapping import ErrorMapper
-from esb.expressions.escaping import placeholder_text
+from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.functions import Function
 from esb.expressions.invariants import ITEM_VARIABLES
@@ -27,6 +27,34 @@ _NO_MESSAGE = frozenset(("now", "today", "status", "reply", "i", "state", "Link"
 """Variables that are no part of a message."""
 
 EvaluateFunction = Callable[[Mapping[str, Any]], Any]
+
+
+class TemplateProgram:
+    """A compiled template: texts and programs in order. `constant` is the text of a template without placeholders."""
+
+    __slots__ = ("constant", "segments", "text")
+
+    def __init__(self, text: str, segments: tuple[str | Program, ...]) -> None:
+        self.text: Final = text
+        self.segments: Final = segments
+        literals = [segment for segment in segments if isinstance(segment, str)]
+        self.constant: Final = "".join(literals) if len(literals) == len(segments) else None
+
+    def fill(self, scope: Mapping[str, Any], quote: str | None = None) -> Any:
+        """Returns the text, with each value escaped for `quote`. A template that is a single placeholder returns the
+        value itself when `quote` is None.
+
+        Raises MissingField or ExpressionError, also for null.
+        """
+        if self.constant is not None:
+            return self.constant
+        if len(self.segments) == 1 and quote is None:
+            program = self.segments[0]
+            assert isinstance(program, Program)
+            return require_value(program.evaluate(scope), program.text, program.offset)
+        return "".join(
+            [segment if isinstance(segment, str) else segment.text_value(scope, quote) for segment in self.segments]
+        )
 
 
 def fields_of(tree: Any) -> frozenset[str]:

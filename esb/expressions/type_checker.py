@@ -11,11 +11,10 @@ from msgspec.structs import replace
 from esb.errors import ExpressionError
 from esb.expressions import functions
 from esb.expressions import operator_types as signatures
-from esb.expressions.call_rules import as_optional, call_findings, with_meaning
+from esb.expressions.call_rules import as_optional, call_findings, index_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
 from esb.expressions.key_functions import or_null, with_optional_key
-from esb.expressions.loop_index import index_findings
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
 from esb.expressions.selector_types import check_presence, check_selector

@@ -15,7 +15,7 @@ from esb.admin.access.local_users import FORM_PATH, LocalUsers
 from esb.admin.access.providers import Accounts, Answer, Ask, Question
 from esb.clock import Clock
 from esb.errors import Busy, EsbError, Unauthorized
-from esb.network.callers.slowdown import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
+from esb.network.callers.gate import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
 from esb.plugin.callers import Credentials
 from esb.redaction import one_line
 

@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb.config.model import Place
-from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file
+from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file, warn_about_cells, warn_about_equal_keys
 from esb.config.sections.parse_context import ParseContext
-from esb.config.sections.table_warnings import warn_about_cells, warn_about_equal_keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
 from esb.message.csv_reader import CsvRecord

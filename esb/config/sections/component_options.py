@@ -12,7 +12,7 @@ from esb.config.model import ComponentSpec, Place
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
-from esb.config.toml.usual_words import explain_usual_word
+from esb.config.toml.keys import explain_usual_word
 from esb.message.config_format import ConfigFormat
 from esb.plugin.component import ANY_FIELD, RESERVED_KEYS, YIELDING_KEYS, Component, Kind, Trait
 from esb.plugin.extras import install_hint

@@ -7,9 +7,8 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from esb.config.model import Place
-from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file
+from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file, warn_about_cells, warn_about_equal_keys
 from esb.config.sections.lookups import check_columns
-from esb.config.sections.table_warnings import warn_about_cells, warn_about_equal_keys
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule, find_gaps, find_unreachable

@@ -14,9 +14,8 @@ from msgspec import Struct
 
 from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
-from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile, FileForm, read_csv_file
+from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile, FileForm, read_csv_file, warn_about_cells
 from esb.config.sections.logins import check_reference
-from esb.config.sections.table_warnings import warn_about_cells
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.lookup import Key, Lookup, index_spellings, lookup_function
 from esb.config.toml import structs as values

@@ -19,8 +19,7 @@ from typing import Final, cast
 from urllib.parse import urlencode
 
 from esb_plugins.adapters.http.address import Origin, connect_socket, parse_origin, split_url
-from esb_plugins.adapters.http.connection import ClientConnection, Response
-from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER, END_OF_HEAD
+from esb_plugins.adapters.http.connection import CONTROL_CHARACTER, END_OF_HEAD, ClientConnection, Response
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -3,15 +3,111 @@
 from __future__ import annotations
 
 import codecs
-from collections.abc import Mapping
-from typing import Any
+import hashlib
+import hmac
+import re
+from base64 import b64decode, b64encode
+from binascii import Error as NotBase64
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from aiohttp import web
-from esb_plugins.adapters.http.header_syntax import CONTROL_CHARACTER
+from esb_plugins.adapters.http.connection import CONTROL_CHARACTER
+from esb_plugins.adapters.http.options import Verify
 from esb_plugins.adapters.http.problems import RequestRefused
 
 from esb import ContentType, Reply
+
+_TIME: Final = re.compile(r"[0-9]{1,11}")
+
+
+def verify_signature(
+    rule: Verify, secrets: Sequence[str], headers: Mapping[str, str], body: bytes, now: float
+) -> str | None:
+    """Verifies webhook signatures: Standard Webhooks, GitHub, Stripe, and a plain HMAC-SHA256 in a header. Returns the
+    sender's message id if there is one, or else None. Raises RequestRefused("A318")."""
+    name = rule.header.lower()
+    header = headers.get(name, "")
+    if not header:
+        raise RequestRefused("A318", f"the header {rule.header} is missing")
+    match rule.form:
+        case "standard":
+            return _verify_standard(name.removesuffix("signature"), secrets, headers, body, now, rule.tolerance)
+        case "stripe":
+            return _verify_stripe(secrets, header, body, now, rule.tolerance)
+        case "github":
+            _match_signature(
+                (_hex_digest(secret.encode(), body) for secret in secrets), [header.strip().removeprefix("sha256=")]
+            )
+            return headers.get("x-github-delivery") or None
+        case "plain":
+            signature = header.strip().removeprefix("sha256=")
+            digests = [hmac.digest(secret.encode(), body, hashlib.sha256) for secret in secrets]
+            _match_signature(
+                (form for mac in digests for form in (mac.hex(), b64encode(mac).decode())),
+                [signature, signature.lower()],
+            )
+            return None
+
+
+def _verify_standard(
+    prefix: str, secrets: Sequence[str], headers: Mapping[str, str], body: bytes, now: float, tolerance: float
+) -> str:
+    """Verifies `id.timestamp.body`, signed with a base64 secret. The header may have several signatures, each after
+    `v1,`."""
+    message_id, timestamp = headers.get(f"{prefix}id", ""), headers.get(f"{prefix}timestamp", "")
+    if not message_id:
+        raise RequestRefused("A318", f"the header {prefix}id is missing")
+    _check_timestamp(timestamp, now, tolerance)
+    signed = f"{message_id}.{timestamp}.".encode() + body
+    signatures = [part[3:] for part in headers[f"{prefix}signature"].split(" ") if part.startswith("v1,")]
+    digests = (hmac.digest(_decode_secret(secret), signed, hashlib.sha256) for secret in secrets)
+    _match_signature((b64encode(mac).decode() for mac in digests), signatures)
+    return message_id
+
+
+def _decode_secret(secret: str) -> bytes:
+    try:
+        return b64decode(secret.removeprefix("whsec_"), validate=True)
+    except NotBase64:
+        return secret.encode()
+
+
+def _verify_stripe(secrets: Sequence[str], header: str, body: bytes, now: float, tolerance: float) -> str:
+    """Verifies `t=...,v1=...`, which signs time and body. The signature is used as the message id, so that a replay is
+    a duplicate."""
+    parts = [part.strip().partition("=") for part in header.split(",")]
+    timestamp = next((value for name, _, value in parts if name == "t"), "")
+    signatures = [value for name, _, value in parts if name == "v1"]
+    _check_timestamp(timestamp, now, tolerance)
+    signed = f"{timestamp}.".encode() + body
+    return _match_signature((_hex_digest(secret.encode(), signed) for secret in secrets), signatures)
+
+
+def _hex_digest(secret: bytes, signed: bytes) -> str:
+    return hmac.digest(secret, signed, hashlib.sha256).hex()
+
+
+def _check_timestamp(timestamp: str, now: float, tolerance: float) -> None:
+    if not _TIME.fullmatch(timestamp):
+        raise RequestRefused("A318", "the signed time is missing or is no number")
+    if abs(now - int(timestamp)) > tolerance:
+        raise RequestRefused(
+            "A318", "the signed time is too old" if int(timestamp) < now else "the signed time is in the future"
+        )
+
+
+def _match_signature(expected: Iterable[str], received: Sequence[str]) -> str:
+    """Returns the digest that matches a received signature. Compares all of them, each in constant time."""
+    matched = ""
+    for digest in expected:
+        for signature in received:
+            if hmac.compare_digest(digest.encode(), signature.encode("utf-8", "replace")):
+                matched = digest
+    if not matched:
+        raise RequestRefused("A318", "the signature does not belong to this body")
+    return matched
 
 
 def lowercase_headers(request: web.BaseRequest) -> dict[str, str]:

@@ -23,9 +23,9 @@ from esb_plugins.adapters.http.request import (
     is_writable,
     lowercase_headers,
     parse_query,
+    verify_signature,
 )
 from esb_plugins.adapters.http.server import ServerConnection
-from esb_plugins.adapters.http.webhook_signature import verify_signature
 from esb_plugins.formats.form.reader import read_fields, read_file
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
 from msgspec.structs import replace

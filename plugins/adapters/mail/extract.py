@@ -9,8 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final
 
-from esb_plugins.adapters.mail.charsets import encodings_of
-from esb_plugins.adapters.mail.headers import decode_words, mailboxes
+from esb_plugins.adapters.mail.headers import decode_words, encodings_of, mailboxes
 from esb_plugins.adapters.mail.inventory import Entry, list_parts
 from esb_plugins.adapters.mail.mime import Part, parse_part, payload, text_of
 from esb_plugins.adapters.mail.options import MailContent

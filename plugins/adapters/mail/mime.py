@@ -12,8 +12,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from esb_plugins.adapters.mail.charsets import decode_header_text, decode_text
-from esb_plugins.adapters.mail.headers import decode_words, parameters
+from esb_plugins.adapters.mail.headers import decode_header_text, decode_text, decode_words, parameters
 from msgspec import Struct
 
 from esb import DecodeError, one_line

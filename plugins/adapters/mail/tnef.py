@@ -6,8 +6,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from esb_plugins.adapters.mail.charsets import decode_header_text
-from esb_plugins.adapters.mail.headers import decode_words
+from esb_plugins.adapters.mail.headers import decode_header_text, decode_words
 from esb_plugins.adapters.mail.mime import Part, base_name
 
 from esb import DecodeError

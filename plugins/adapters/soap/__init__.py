@@ -1,6 +1,6 @@
 """The source and the target `soap`: SOAP 1.1 and 1.2 over HTTP, described by a WSDL 1.1.
 
-Begin with target.py or source.py. service.py reads the WSDL. bodies.py checks and converts the content of a Body, with
+Begin with target.py or source.py. service.py reads the WSDL, and checks and converts the content of a Body, with
 schemas.py and encoding.py. wire.py packs envelopes, with mtom.py, security.py and signature.py.
 """
 

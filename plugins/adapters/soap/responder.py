@@ -13,7 +13,6 @@ from esb_plugins.adapters.soap.blocks import (
     read_carried,
     write_block,
 )
-from esb_plugins.adapters.soap.bodies import Bodies
 from esb_plugins.adapters.soap.envelope import (
     NO_RESPONSE,
     NOT_DELIVERED,
@@ -36,7 +35,7 @@ from esb_plugins.adapters.soap.mtom import MULTIPART
 from esb_plugins.adapters.soap.operations import Operation
 from esb_plugins.adapters.soap.options import SoapSource
 from esb_plugins.adapters.soap.security import SECURITY, TIMESTAMP, Security
-from esb_plugins.adapters.soap.service import Service
+from esb_plugins.adapters.soap.service import Bodies, Service
 from esb_plugins.adapters.soap.values import ValueReader, write_value
 from esb_plugins.adapters.soap.wire import Wire, parse_xml, unpack
 from esb_plugins.formats.xml.parser import Element, root_name

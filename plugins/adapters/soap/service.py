@@ -4,13 +4,78 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from esb_plugins.adapters.soap.bodies import Bodies
 from esb_plugins.adapters.soap.documents import WSDL, XS, Document, read_documents
-from esb_plugins.adapters.soap.operations import Definitions, Operation, choose
+from esb_plugins.adapters.soap.encoding import Encoding
+from esb_plugins.adapters.soap.envelope import Envelope, Fault, Payload, Version, detach, reparse
+from esb_plugins.adapters.soap.operations import Definitions, Operation, Shape, choose
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget
+from esb_plugins.adapters.soap.schemas import Schemas
+from esb_plugins.adapters.soap.values import Value, write_value
 from msgspec import Struct
 
-from esb import Context, OptionError
+from esb import Context, Invalid, OptionError, one_line
+
+
+class Bodies:
+    """Converts between a message of the bus and the content of a Body, in the style of its operation, and checks it.
+    Without `checks` no schema is compiled, and only the root of a body is checked. It may be used by several
+    threads."""
+
+    def __init__(self, documents: Sequence[Document], shapes: Sequence[Shape], *, checks: bool) -> None:
+        self._schemas = Schemas(documents, shapes) if checks else None
+        self._encoding = Encoding(documents if any(shape.encoding for shape in shapes) else ())
+
+    def obstacle(self, shape: Shape) -> str:
+        """The reason why a body cannot be checked although it should be, or ""."""
+        return "" if self._schemas is None else self._schemas.obstacle(shape)
+
+    def check(self, payload: Payload, shape: Shape) -> None:
+        """Raises Invalid unless the payload is the element of this request or response, and fits its schema."""
+        if payload.tag != shape.tag:
+            found, wanted = one_line(payload.tag, 200) or "empty", shape.tag or "empty"
+            raise Invalid(f"the body is {found}, and must be {wanted}", code="M232")
+        if self._schemas is None or not shape.tag or self.obstacle(shape):
+            return
+        if not shape.encoding:
+            self._schemas.check(payload, shape)
+            return
+        try:
+            self._encoding.check(payload, shape, self._schemas)
+        except Fault as error:
+            raise Invalid(f"the body cannot be read: {error}", code="M232") from error
+
+    def checked_in_order(self, payload: Payload, shape: Shape) -> Payload:
+        """Like `check`, for a body that goes out. Returns it in the order of its schema."""
+        try:
+            self.check(payload, shape)
+        except Invalid:
+            payload = self.in_order(payload, shape)
+            self.check(payload, shape)
+        return payload
+
+    def in_order(self, payload: Payload, shape: Shape) -> Payload:
+        """The payload with its elements in the order of the schema, where that is known."""
+        is_known = payload.tag == shape.tag and not shape.encoding
+        return self._schemas.in_order(payload, shape) if self._schemas is not None and is_known else payload
+
+    def read(self, envelope: Envelope, shape: Shape) -> Payload:
+        """The message in a Body. Raises Fault."""
+        if shape.is_bare and envelope.tag != shape.tag:
+            begin, _, end = write_value(Value(shape.tag)).rpartition(b"</")
+            return Payload(shape.tag, b"".join([begin, *(detach(item).xml for item in envelope.body), b"</", end]))
+        if shape.encoding and envelope.content is not None:
+            if any(item is not envelope.content and "id" not in item.attrib for item in envelope.body):
+                raise Fault("Sender", "the Body has more than one element that is no value of a reference")
+            return self._encoding.decode(envelope, shape)
+        if len(envelope.body) > 1:
+            raise Fault("Sender", "the Body has more than one element")
+        return detach(envelope.content)
+
+    def write(self, payload: Payload, shape: Shape, version: Version) -> bytes:
+        """The content of the Body. Raises Fault."""
+        if shape.encoding:
+            return self._encoding.encode(payload, shape, version)
+        return b"".join(detach(item).xml for item in reparse(payload.xml)) if shape.is_bare else payload.xml
 
 
 class Service(Struct, frozen=True):

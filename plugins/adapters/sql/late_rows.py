@@ -13,8 +13,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.sql.known_rows import KnownRows
 from esb_plugins.adapters.sql.pages import Page, Pages, QueryTimeout, Row
-from esb_plugins.adapters.sql.position import Edge, Ledger, mark_of
-from esb_plugins.adapters.sql.tally import EMPTY, Tally, count_new, with_places
+from esb_plugins.adapters.sql.position import EMPTY, Edge, Ledger, Tally, count_new, mark_of, with_places
 from msgspec.structs import replace
 
 from esb import Context

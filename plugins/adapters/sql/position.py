@@ -8,7 +8,7 @@ highest value that was seen more than `overlap` before the last complete poll be
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal, InvalidOperation
@@ -16,11 +16,14 @@ from typing import Any, Final
 
 import msgspec
 from esb_plugins.adapters.sql.options import SqlSource, names_of
-from esb_plugins.adapters.sql.tally import Tally
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import read_moment
+
+Tally = tuple[tuple[int, int], ...]
+"""The count and the checksum of each group."""
+EMPTY: Final[Tally] = ((0, 0),) * 128
 
 SHARED_VALUE_S: Final = 30 * 86400.0
 """Time in which new rows may get the same value as the floor, as in a column of dates. Afterwards the rows at the
@@ -37,6 +40,25 @@ _READERS: Final[dict[str, Callable[[str], Any]]] = {
     "bytes": bytes.fromhex,
 }
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
+
+
+def with_places(tally: Tally, places: Iterable[bytes]) -> Tally:
+    """The tally with more digests."""
+    groups = list(tally)
+    for place in places:
+        count, checksum = groups[index := place[0] % len(groups)]
+        groups[index] = count + 1, checksum ^ int.from_bytes(place[1:4])
+    return tuple(groups)
+
+
+def count_new(before: Tally, now: Tally) -> int:
+    """The least number of keys that were added. A tally is a small summary of many keys that shows a new key, also when
+    some others have gone.
+
+    The keys fall into groups by their digests. Deletions can only lower the count of a group. So a group has a new key
+    if its count has grown, or if it has the same count and another checksum.
+    """
+    return sum(max(new[0] - old[0], 1) for old, new in zip(before, now, strict=True) if new != old and new[0] >= old[0])
 
 
 class Mark(Struct, frozen=True):

@@ -9,8 +9,7 @@ from decimal import Decimal
 from functools import reduce
 from typing import Any, Final, NoReturn
 
-from esb_plugins.formats.copybook.clauses import FILLER
-from esb_plugins.formats.copybook.layout import Item
+from esb_plugins.formats.copybook.layout import FILLER, Item
 from esb_plugins.formats.copybook.numbers import InvalidNumber, NumberFormat
 
 from esb import DecodeError, EncodeError, Program

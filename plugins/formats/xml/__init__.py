@@ -1,7 +1,7 @@
 """The codec `xml` and the function `xpath`. A changed document is edited in place where possible.
 
 Reading: `parser` (bytes to elements, safely), `reader` or `jsonml` (elements to a tree), `element_stream` (split),
-`simple_reader` (a shorter way for simple documents, with `shapes` and `shape_pattern`).
+`simple_reader` (a shorter way for simple documents, with `shape_pattern`).
 Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one).
 Begin with `codec`. It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
 """

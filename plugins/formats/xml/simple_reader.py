@@ -21,8 +21,7 @@ import msgspec
 from esb_plugins.formats.xml.parser import WHITESPACE, Parser, parser_options
 from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader, add_value
-from esb_plugins.formats.xml.shape_pattern import OtherShape, ShapePattern, Spelling, without_entities
-from esb_plugins.formats.xml.shapes import Shape, TooVaried
+from esb_plugins.formats.xml.shape_pattern import OtherShape, Shape, ShapePattern, Spelling, TooVaried, without_entities
 from lxml import etree
 
 from esb import DecodeError

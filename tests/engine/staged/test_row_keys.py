@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from esb_plugins.file_kit.rejected_rows import format_rejected
+from esb_plugins.file_kit.rejected_files import format_rejected
 from support import held_items
 
 from esb.admin.store import message_queries

@@ -14,7 +14,7 @@ import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files
 from esb_plugins.adapters.file.handover import OutcomeFolder
 from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
-from esb_plugins.file_kit import rejected_rows
+from esb_plugins.file_kit import rejected_files
 from support.file_bus import file_bus, ten_polls
 from support.plugin_context import FakeServices, make_context
 from support.waiting import until
@@ -361,12 +361,12 @@ def test_a_file_that_changed_since_it_was_looked_at_is_not_claimed(tmp_path: Pat
 
 def test_rejected_rows_come_back_byte_for_byte_in_their_own_encoding() -> None:
     row = "id;name\n2;Müller\n".encode("cp1252")
-    assert rejected_rows.format_rejected(
+    assert rejected_files.format_rejected(
         [(3, row, "why: ü")]
     ) == "id;name;line;reason\n2;Müller;3;why: \\xfc (line 3)\n".encode("cp1252")
     wide = "id;name\n2;Müller\n".encode("utf-16")
     assert (
-        rejected_rows.format_rejected([(3, wide, "why")]).decode("utf-16")
+        rejected_files.format_rejected([(3, wide, "why")]).decode("utf-16")
         == "id;name;line;reason\n2;Müller;3;why (line 3)\n"
     )
 
@@ -374,7 +374,7 @@ def test_rejected_rows_come_back_byte_for_byte_in_their_own_encoding() -> None:
 def test_a_rejected_row_is_not_parsed_again() -> None:
     huge = b"id,name\n2," + b"x" * 200_000 + b"\n"
     broken = b'id,name\n3,"line\nbreak" and, more\n'
-    got = rejected_rows.format_rejected([(3, huge, "why"), (4, broken, 'it said "no", twice')])
+    got = rejected_files.format_rejected([(3, huge, "why"), (4, broken, 'it said "no", twice')])
     assert got.startswith(b"id,name,line,reason\n2,xxx")
     assert got.endswith(b'3,"line\nbreak" and, more,4,"it said ""no"", twice (line 4)"\n')
 

@@ -13,8 +13,8 @@ import aiohttp
 import pytest
 from esb_plugins.adapters.http.options import Verify
 from esb_plugins.adapters.http.problems import RequestRefused
+from esb_plugins.adapters.http.request import verify_signature
 from esb_plugins.adapters.http.source import SOURCE
-from esb_plugins.adapters.http.webhook_signature import verify_signature
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
 from support.waiting import until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.file_kit.rejected_rows import format_rejected
+from esb_plugins.file_kit.rejected_files import format_rejected
 from esb_plugins.formats import csv as csv_format
 from esb_plugins.formats import fixed
 from hypothesis import given, settings

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.file_kit.rejected_rows import format_rejected
+from esb_plugins.file_kit.rejected_files import format_rejected
 from esb_plugins.formats import copybook, fixed
 from support.open_codecs import csv_codec, cut, opened
 
