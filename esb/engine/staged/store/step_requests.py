@@ -231,8 +231,3 @@ def _supersede_requests(transaction: Transaction, over: Mapping[int, tuple[int, 
         transaction.entries.change_state(target, message.accepted_at, size, state, "superseded")
         promoted += [] if line is None else ordering.leave_line(transaction, row, target, key)
     return promoted
-
-
-def _numbers(message: int, step: int) -> tuple[int, int, int]:
-    """The deliveries of a message by which a step asks."""
-    return message, FIRST_REQUEST_NR * (step + 1), FIRST_REQUEST_NR * (step + 2) - 1
