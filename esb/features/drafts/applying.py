@@ -26,7 +26,7 @@ from esb.engine.reload import build_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
-from esb.features.drafts.draft import delete_draft, is_admin, name_of, read_draft, save_draft
+from esb.features.drafts.draft import actor_of, delete_draft, is_admin, read_draft, save_draft
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
 
@@ -80,7 +80,7 @@ def _parse_action(request: DraftApplyRequest) -> OperatorAction:
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
     if is_forced and not reason:
         raise BadRequest("break_glass needs a reason")
-    return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=name_of(request), why=reason)
+    return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=actor_of(request), why=reason)
 
 
 def _replace_text(path: Path, old: str, new: str) -> None:

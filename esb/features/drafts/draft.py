@@ -41,7 +41,7 @@ class Draft(Struct, frozen=True, kw_only=True):
         return f"New route {self.route}" if self.template else f"Edit of {self.file}"
 
 
-def name_of(caller: OnBehalf) -> str:
+def actor_of(caller: OnBehalf) -> str:
     return caller.get("user") or caller.get("actor") or "admin key"
 
 
@@ -50,17 +50,17 @@ def is_admin(caller: OnBehalf) -> bool:
 
 
 def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
-    return template in config.templates and (is_admin(caller) or name_of(caller) in config.templates[template].editors)
+    return template in config.templates and (is_admin(caller) or actor_of(caller) in config.templates[template].editors)
 
 
 def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
     """Approvers do not approve their own submissions."""
     approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
-    return is_admin(caller) or (name_of(caller) in approvers and name_of(caller) != draft.author)
+    return is_admin(caller) or (actor_of(caller) in approvers and actor_of(caller) != draft.author)
 
 
 def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:
-    return may_apply(config, draft, caller) or (bool(draft.template) and name_of(caller) == draft.author)
+    return may_apply(config, draft, caller) or (bool(draft.template) and actor_of(caller) == draft.author)
 
 
 async def read_all(control: ControlBus) -> list[Draft]:

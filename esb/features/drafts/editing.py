@@ -18,11 +18,11 @@ from esb.errors import ConfigError
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
 from esb.features.drafts.draft import (
     Draft,
+    actor_of,
     delete_draft,
     is_admin,
     may_apply,
     may_fill_in,
-    name_of,
     read_all,
     read_draft,
     save_draft,
@@ -54,13 +54,13 @@ def merge_lines(base: str, first: str, second: str) -> str:
 
 
 async def _begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
-    if sum(item.author == name_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
+    if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
         raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts; discard one first")
-    return Draft(id=secrets.token_hex(6), author=name_of(caller), file=file)
+    return Draft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
 
 
 async def _record(control: ControlBus, what: str, draft: Draft, request: FormRequest | RevisionRequest) -> None:
-    action = OperatorAction(what=f"draft {what}", actor=name_of(request), why=request.get("reason", ""))
+    action = OperatorAction(what=f"draft {what}", actor=actor_of(request), why=request.get("reason", ""))
     await control.record_action(action, f"{draft.id} {draft.title}")
 
 
@@ -88,7 +88,7 @@ async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
     draft = await _read_edit(control, request)
     text = with_line_ends(request["text"].removeprefix("\ufeff"), draft.base)
     if text != draft.text:
-        draft = await save_draft(control, replace(draft, text=text, author=name_of(request)))
+        draft = await save_draft(control, replace(draft, text=text, author=actor_of(request)))
     return summarize(control, draft, request)
 
 
@@ -116,7 +116,7 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
     if request.get("draft"):
         earlier: RevisionRequest = {"draft": request["draft"], "revision": request.get("revision", 0)}
         draft = await read_draft(control, earlier)
-        if (draft.author, draft.template) != (name_of(request), template):
+        if (draft.author, draft.template) != (actor_of(request), template):
             raise Forbidden("only its author changes a submission")
     else:
         draft = await _begin_draft(control, request, bus.config.file.name)
@@ -149,7 +149,7 @@ async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSu
         raise Forbidden("only a person who may approve a submission rejects it")
     if not reason or not draft.template:
         raise BadRequest("only a submission is rejected, and with a reason")
-    draft = await save_draft(control, replace(draft, rejection=f"{name_of(request)}: {reason}"))
+    draft = await save_draft(control, replace(draft, rejection=f"{actor_of(request)}: {reason}"))
     await _record(control, "reject", draft, request)
     return summarize(control, draft, request)
 
@@ -157,7 +157,7 @@ async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSu
 async def discard_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:
     """Deletes a draft."""
     draft = await read_draft(control, request)
-    if not is_admin(request) and draft.author != name_of(request):
+    if not is_admin(request) and draft.author != actor_of(request):
         raise Forbidden("only its author or an admin discards a draft")
     await delete_draft(control, draft)
     await _record(control, "discard", draft, request)

@@ -18,7 +18,7 @@ from esb.admin.serializers import format_time
 from esb.config.toml.writer import format_value
 from esb.engine.bus import Bus
 from esb.features.drafts.checking import check_draft, find_hidden, is_writable
-from esb.features.drafts.draft import Draft, is_admin, may_apply, may_fill_in, may_see, name_of, read_all, read_draft
+from esb.features.drafts.draft import Draft, actor_of, is_admin, may_apply, may_fill_in, may_see, read_all, read_draft
 from esb.features.drafts.requests import DraftMessage, DraftPlanRequest, DraftRequest
 from esb.features.drafts.text.hidden_texts import without_numbers
 
@@ -98,7 +98,7 @@ def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSumma
         "draft": draft.id, "revision": draft.revision, "title": draft.title, "author": draft.author,
         "at": format_time(draft.at), "file": draft.file, "template": draft.template, "route": draft.route,
         "fields": draft.fields, "defaults": defaults, "reason": draft.reason, "rejection": draft.rejection,
-        "may_apply": may_apply(control.config, draft, caller), "is_own": draft.author == name_of(caller),
+        "may_apply": may_apply(control.config, draft, caller), "is_own": draft.author == actor_of(caller),
     }  # fmt: skip
 
 

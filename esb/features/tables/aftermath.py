@@ -21,6 +21,7 @@ from esb.config.sections.case_file import NAME_SEPARATOR
 from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
+from esb.features.drafts.draft import actor_of
 from esb.features.replay.handlers import list_replays, start_replay
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict
@@ -29,7 +30,7 @@ from esb.features.tables.held_items import examine_held, has_its_row_now, is_alt
 from esb.features.tables.history import TableChange
 from esb.features.tables.requests import ChangeAction, ChangeRequest
 from esb.features.tables.responses import Affected, Finished
-from esb.features.tables.rights import actor_of, open_table, require_responsible
+from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version, running_replanner
 

@@ -16,6 +16,7 @@ from esb.config.stored_tables import version_of
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy
 from esb.features.drafts import queries
+from esb.features.drafts.draft import actor_of
 from esb.features.tables import history, rights
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.cell_checks import check_cells
@@ -35,7 +36,7 @@ MAX_RECORDED_ROWS: Final = 50
 
 
 def _action(request: DraftAction, what: str) -> OperatorAction:
-    return OperatorAction(what=f"{what} draft", actor=rights.actor_of(request), why=request.get("reason", ""))
+    return OperatorAction(what=f"{what} draft", actor=actor_of(request), why=request.get("reason", ""))
 
 
 def _outcome(caller: OnBehalf, table: Table, draft: Draft) -> Outcome:
@@ -68,7 +69,7 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
         raise BadRequest("a change of a table needs a reason")
     if at is not None and at <= control.current_time:
         raise BadRequest("that time is over; leave it out to apply the change now")
-    draft = draft.reopened().with_author(rights.actor_of(request))
+    draft = draft.reopened().with_author(actor_of(request))
     draft = replace(draft, reason=reason, at=at, update=bool(request.get("update")), submitter=request.get("user", ""))
     if at is None and not table.approvers:
         return await apply_draft(control, draft)
@@ -87,7 +88,7 @@ async def approve_draft(control: ControlBus, request: DraftAction) -> Outcome:
         raise Forbidden(f"this needs an approver of {table.name} who has signed in and has not edited the draft")
     if draft.state != "submitted":
         raise TableConflict(f"the draft does not wait for an approval: it is {draft.state}")
-    draft = replace(draft, approver=rights.actor_of(request), state="scheduled")
+    draft = replace(draft, approver=actor_of(request), state="scheduled")
     if draft.at is None or draft.at <= control.current_time:
         return await apply_draft(control, draft)
     return await _save_state(control, request, table, draft, "approve")
@@ -97,7 +98,7 @@ async def reject_draft(control: ControlBus, request: DraftAction) -> Outcome:
     """Opens a submitted or scheduled draft again."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     rights.require_responsible(request, table)
-    actor = rights.actor_of(request)
+    actor = actor_of(request)
     note = f"{'withdrawn' if actor in draft.authors else 'rejected'} by {actor}: {request.get('reason', '')}"
     return await _save_state(control, request, table, draft.reopened(note.removesuffix(": ")), "reject")
 

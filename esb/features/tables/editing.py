@@ -18,6 +18,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.admin.request_types import OnBehalf
 from esb.config.stored_tables import version_of
+from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict, read_disk
@@ -27,7 +28,7 @@ from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, 
 from esb.features.tables.files import read_upload
 from esb.features.tables.requests import ChangeRequest, EditRequest, MergeRequest
 from esb.features.tables.responses import Edited
-from esb.features.tables.rights import actor_of, open_table, require_editor
+from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Cells, Row, Table
 
 MAX_CELL_CHARACTERS: Final = 32_767

@@ -7,21 +7,14 @@ from collections.abc import Collection
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import Forbidden, check_name
 from esb.admin.request_types import OnBehalf
+from esb.features.drafts.draft import actor_of, is_admin
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.table import Table
 from esb.message.masking import Mask
 
 
-def actor_of(caller: OnBehalf) -> str:
-    return caller.get("user") or caller.get("actor") or "admin key"
-
-
-def _is_admin(caller: OnBehalf) -> bool:
-    return not caller.get("user") or caller.get("user_role") == "admin"
-
-
 def is_responsible(caller: OnBehalf, table: Table) -> bool:
-    return _is_admin(caller) or caller.get("user") in (*table.editors, *table.approvers)
+    return is_admin(caller) or caller.get("user") in (*table.editors, *table.approvers)
 
 
 def may_list(caller: OnBehalf, table: Table) -> bool:
@@ -42,7 +35,7 @@ def may_read(caller: OnBehalf, table: Table) -> bool:
 
 
 def may_edit(caller: OnBehalf, table: Table) -> bool:
-    return not table.read_only and (_is_admin(caller) or caller.get("user") in table.editors)
+    return not table.read_only and (is_admin(caller) or caller.get("user") in table.editors)
 
 
 def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -> bool:

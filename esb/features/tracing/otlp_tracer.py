@@ -7,7 +7,6 @@ import asyncio
 import logging
 import os
 import re
-import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final, Literal
@@ -26,6 +25,7 @@ from requests.utils import select_proxy
 from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
+from esb.engine.peers import read_node_name
 from esb.errors import Unavailable
 from esb.network.egress import check_url_egress
 from esb.network.tls import VERIFY_FLAGS
@@ -132,7 +132,9 @@ class ReportingExporter(SpanExporter):
 async def open_tracer(config: Config, settings: Tracing) -> AsyncIterator[Tracer]:
     """A tracer whose spans a thread sends. The remaining ones are sent at the end. Raises SecretMissing."""
     exporter = _make_exporter(config, settings)
-    resource = Resource.create({"service.name": config.bus.name, "process.pid": os.getpid(), "host.name": _host()})
+    resource = Resource.create(
+        {"service.name": config.bus.name, "process.pid": os.getpid(), "host.name": read_node_name()}
+    )
     provider = TracerProvider(ParentBasedTraceIdRatio(float(settings.sample)), resource, shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(exporter))
     library_log = logging.getLogger(OTLPSpanExporter.__module__)
@@ -145,10 +147,6 @@ async def open_tracer(config: Config, settings: Tracing) -> AsyncIterator[Tracer
         exporter.is_closing = True
         await asyncio.to_thread(provider.shutdown)
         library_log.removeFilter(exporter.is_news)
-
-
-def _host() -> str:
-    return os.environ.get("ESB_NODE") or socket.gethostname()
 
 
 class _TlsAdapter(HTTPAdapter):

@@ -43,6 +43,8 @@ _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _decode = msgspec.msgpack.Decoder(list[DeliveryReceipt]).decode
 
 SendingKey = tuple[str, str, int, int, float]
+"""One sending of a delivery: its origin node, message and row, the number of earlier attempts, and the time at which an
+operator released it."""
 
 
 class PendingReceipt(Struct, frozen=True):
@@ -91,7 +93,7 @@ class Receipts:
 
     def find(self, node: str, item: WireDelivery) -> DeliveryReceipt | None:
         """The outcome of this sending, if it has one here, without the response of its target."""
-        return self._known.get(_sending_key(node, item))
+        return self._known.get(sending_key(node, item))
 
     def add(self, node: str, receipt: DeliveryReceipt, on_sent: Callable[[], None]) -> asyncio.Future[SettlementResult]:
         """Queues a receipt. The future is resolved when it is on disk; `on_sent` is called when the origin node's queue
@@ -142,7 +144,7 @@ class Receipts:
         """Remembers outcomes by their sending. A delivery that was not attempted may come again."""
         for item in bundle.receipts:
             if item.counts or item.state != "due":
-                self._known[_sending_key(bundle.node, item)] = replace(
+                self._known[sending_key(bundle.node, item)] = replace(
                     item, reply=None, attempt=None, sent=None, response=None
                 )
         while len(self._known) > MAX_REMEMBERED:
@@ -228,7 +230,7 @@ def _count_fitting(bundles: Sequence[ReceiptBundle]) -> int:
     return max(1, sum(fits))
 
 
-def _sending_key(node: str, item: WireDelivery | DeliveryReceipt) -> SendingKey:
+def sending_key(node: str, item: WireDelivery | DeliveryReceipt) -> SendingKey:
     return node, item.uid, item.row, item.attempts, item.since
 
 

@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from esb.engine.store.records import DeliveryState
+from esb.features.cluster.nodes.receipts import SendingKey, sending_key
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import WireDelivery
 
@@ -23,11 +24,6 @@ class UnackedFrame:
         self.received_at = received_at
 
 
-Sending = tuple[str, str, int, int, float]
-"""One sending of a delivery: its origin node, message and row, the number of earlier attempts, and the time at which an
-operator released it."""
-
-
 class UnackedFrames:
     """Gives each delivery a negative number, so that it is not confused with a row of this store. A frame is
     acknowledged when the outcome of its last delivery is at its origin node."""
@@ -36,8 +32,8 @@ class UnackedFrames:
         self._acknowledge = acknowledge
         self._numbers = itertools.count(1)
         self._deliveries: dict[int, tuple[UnackedFrame, WireDelivery]] = {}
-        self._number_of: dict[Sending, int] = {}
-        self._outcomes: dict[Sending, DeliveryState] = {}
+        self._number_of: dict[SendingKey, int] = {}
+        self._outcomes: dict[SendingKey, DeliveryState] = {}
         self._settled: dict[int, UnackedFrame] = {}
         self._reported_early: set[int] = set()
         self._frame_count = 0
@@ -59,7 +55,7 @@ class UnackedFrames:
         entry = UnackedFrame(frame, node, len(deliveries), asyncio.get_running_loop().time())
         self._frame_count += 1
         for delivery in deliveries:
-            sending = _sending(node, delivery)
+            sending = sending_key(node, delivery)
             number = self._number_of.get(sending)
             if number is not None:
                 earlier, known = self._deliveries[number]
@@ -78,11 +74,11 @@ class UnackedFrames:
     def set_outcome(self, number: int, state: DeliveryState) -> None:
         """Records the outcome of a delivery, which is being written."""
         frame, delivery = self._deliveries[number]
-        self._outcomes[_sending(frame.node, delivery)] = state
+        self._outcomes[sending_key(frame.node, delivery)] = state
 
     def unwritten_outcome(self, node: str, delivery: WireDelivery) -> DeliveryState | None:
         """The outcome that is being written for a delivery, if any."""
-        return self._outcomes.get(_sending(node, delivery))
+        return self._outcomes.get(sending_key(node, delivery))
 
     def mark_settled(self, number: int) -> bool:
         """Records that the outcome is on disk. Returns False when the frame of the delivery was dropped."""
@@ -90,7 +86,7 @@ class UnackedFrames:
         if entry is None:
             return False
         frame, delivery = entry
-        sending = _sending(frame.node, delivery)
+        sending = sending_key(frame.node, delivery)
         del self._number_of[sending]
         self._outcomes.pop(sending, None)
         self._settled[number] = frame
@@ -124,7 +120,3 @@ class UnackedFrames:
         self._settled.clear()
         self._reported_early.clear()
         self._frame_count = 0
-
-
-def _sending(node: str, delivery: WireDelivery) -> Sending:
-    return node, delivery.uid, delivery.row, delivery.attempts, delivery.since
