@@ -94,11 +94,6 @@ def load_with_warnings(
     return config, [problem for problem in problems if problem.severity != "error"]
 
 
-def find_problems(file: Path, registry: Registry) -> list[Problem]:
-    """Returns errors and warnings, ordered by place."""
-    return load_with_problems(file, registry, {})[1]
-
-
 def load_with_problems(
     file: Path, registry: Registry, text_overrides: Mapping[str, str], snapshot_folder: Path | None = None
 ) -> tuple[Config | None, list[Problem]]:

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.paths import ROOT
-from support.small_configs import registry
+from support.small_configs import find_problems, registry
 
 from esb.cli import esb
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.config.tools.effective_values import effective_config, flatten
 
 ODD = r"""esb = 1

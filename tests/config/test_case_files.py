@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.small_configs import find_problems
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.config.sections.expressions import build_environment
 from esb.expressions.case_list import LiteralLookup, SingleCase
 from esb.plugin.registry import load_plugins

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from support.small_configs import BEGIN, HEAD, TARGETS, errors, lint_messages, loaded, registry, written
+from support.small_configs import BEGIN, HEAD, TARGETS, errors, find_problems, lint_messages, loaded, registry, written
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.errors import ConfigError, Problem
 from esb.plugin.registry import PluginFile
 

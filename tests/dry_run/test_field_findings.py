@@ -7,12 +7,11 @@ import logging
 from pathlib import Path
 
 import pytest
-from support.small_configs import registry, written
+from support.small_configs import find_problems, registry, written
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_trace import explain_message, trace_message
 from esb.admin.store_access import writable_access
-from esb.config.loader import find_problems
 from esb.testing.harness import open_harness
 
 HEAD = """

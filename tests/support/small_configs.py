@@ -7,8 +7,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import dedent
 
-from esb.config.loader import find_problems, load
-from esb.config.model import Config
+from esb.config.loader import (
+    load,
+    load_with_problems,
+)
+from esb.config.model import (
+    Config,
+)
 from esb.errors import Problem
 from esb.plugin.registry import Registry, load_plugins
 
@@ -71,3 +76,8 @@ def loaded(text: str, *, plugins: Registry | None = None, **files: str) -> Confi
     """The configuration of a text; raises ConfigError."""
     with TemporaryDirectory() as folder:
         return load(written(Path(folder), text, **files), plugins or registry())
+
+
+def find_problems(file: Path, registry: Registry) -> list[Problem]:
+    """Returns errors and warnings, ordered by place."""
+    return load_with_problems(file, registry, {})[1]

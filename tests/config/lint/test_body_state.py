@@ -5,9 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.small_configs import BEGIN, errors, lint_messages, registry, written
-
-from esb.config.loader import find_problems
+from support.small_configs import BEGIN, errors, find_problems, lint_messages, registry, written
 
 OPEN = "[map.erp]\nid = 'body.id'\n[route.a]\nfrom = { http = \"POST /a\" }\n"
 """What a test adds to `BEGIN + OPEN` begins in line 11."""

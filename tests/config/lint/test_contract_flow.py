@@ -7,9 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.small_configs import HEAD, WHOLE, registry, written
-
-from esb.config.loader import find_problems
+from support.small_configs import HEAD, WHOLE, find_problems, registry, written
 
 ERP = {
     "type": "object",

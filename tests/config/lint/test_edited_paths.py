@@ -5,9 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.small_configs import BEGIN, WHOLE, registry
-
-from esb.config.loader import find_problems
+from support.small_configs import BEGIN, WHOLE, find_problems, registry
 
 CONTRACTS = {
     "order@1.toml": "others = false\n[field]\nid = {}\nlines.price = {}\n",

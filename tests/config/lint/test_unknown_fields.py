@@ -7,10 +7,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from support.small_configs import BEGIN, WHOLE, registry, written
+from support.small_configs import BEGIN, WHOLE, find_problems, registry, written
 
 from esb.config.lint.contract_shape import Shape, read_shape
-from esb.config.loader import find_problems
 
 ORDER = {
     "type": "object",

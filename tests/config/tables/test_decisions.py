@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.small_configs import find_problems
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.decision import RuleIndex
 from esb.errors import MessageError

@@ -10,8 +10,8 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
+from support.small_configs import find_problems
 
-from esb.config.loader import find_problems
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_number
 from esb.config.tables.decision import Decision, Rule

@@ -7,9 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.small_configs import find_problems
 from support.workbooks import workbook
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.small_configs import find_problems
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.errors import Problem
 from esb.plugin.registry import load_plugins
 

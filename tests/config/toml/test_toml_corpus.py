@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 import tomli
-from support.small_configs import registry
+from support.small_configs import find_problems, registry
 
-from esb.config.loader import find_problems
 from esb.config.toml.positions import KeyPath as Spot
 from esb.config.toml.positions import Positions
 

@@ -11,9 +11,10 @@ from support.certificates import Authority
 from support.http_peer import Close, Silence, answer, peer
 from support.paths import ROOT
 from support.ports import free_port
+from support.small_configs import find_problems
 from support.smtp_server import smtp_server
 
-from esb.config.loader import find_problems, load
+from esb.config.loader import load
 from esb.config.model import Config
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_incident, describe_test, page_link

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from support.open_codecs import csv_codec
+from support.small_configs import find_problems
 
 from esb import EncodeError
-from esb.config.loader import find_problems
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
 

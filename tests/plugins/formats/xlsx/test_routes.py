@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
 from support.file_bus import file_bus
+from support.small_configs import find_problems
 from support.waiting import until
 from support.workbooks import cells_of, loaded, read_rows, saved, workbook, xlsx_codec
 
 from esb import BadPart
-from esb.config.loader import find_problems
 from esb.engine.routing import component_services
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
