@@ -20,7 +20,7 @@ from support.ports import free_port
 from support.waiting import block_until
 from yarl import URL
 
-from esb.admin.access.sign_in_links import LINK_S, SignInLinks
+from esb.admin.access.sessions import LINK_S, SignInLinks
 from esb.admin.api.addresses import open_local_port, page_address
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import begin

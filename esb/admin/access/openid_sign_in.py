@@ -10,8 +10,7 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from esb.admin.access.local_users import FORM_PATH
-from esb.admin.access.logins import Login, LoginCheck, ProviderDown
+from esb.admin.access.logins import FORM_PATH, Login, LoginCheck, ProviderDown
 from esb.admin.access.providers import Answer, Question
 from esb.admin.access.sessions import cookie_name, is_secure
 from esb.clock import Clock

@@ -19,8 +19,7 @@ from esb.admin.access.logins import Login, LoginCheck, NoGroup, ProviderDown
 from esb.admin.access.openid_sign_in import OpenIdSignIn
 from esb.admin.access.refusal_audit import CLAIMED_USER
 from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
-from esb.admin.access.sessions import Sessions, cookie_name, is_secure
-from esb.admin.access.sign_in_links import LINKS, TOKEN_FIELD
+from esb.admin.access.sessions import LINKS, TOKEN_FIELD, Sessions, cookie_name, is_secure
 from esb.admin.request_parsing import Forbidden
 from esb.clock import Clock
 from esb.config.credentials import hash_key

@@ -38,8 +38,8 @@ from esb.admin.access.rights import (
     require_role,
     shows_payloads,
 )
+from esb.admin.access.sessions import LINKS, SignInLinks, refuse_link
 from esb.admin.access.sign_in import FORM_PATHS, SignIn
-from esb.admin.access.sign_in_links import LINKS, SignInLinks, refuse_link
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
     JOURNAL_PATH,

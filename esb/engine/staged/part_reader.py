@@ -6,24 +6,24 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.contracts.waivers import waivers_of
+from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
-from esb.engine.staged.bad_parts import MAX_BAD, BadParts
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
 from esb.engine.staged.store.faulty_files import DIGEST_BYTES
 from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.stored_variables import source_with_variables
+from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
-from esb.errors import DecodeError, MessageError
+from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
 from esb.message.ids import NumberedUids
@@ -31,6 +31,11 @@ from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
+
+MAX_BAD: Final = "max_bad"
+"""The name under which an operator waives the limit for one message."""
+_NAMED_PARTS: Final = 10
+_NAMED_FINDINGS: Final = 3
 
 MAX_CHUNK_PARTS = 500
 """Parts of one commit."""
@@ -46,6 +51,50 @@ MOVED_PARTS = "the edited message must begin with the parts that are made alread
 
 PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
 """A part before its plan: whether it is the last one, and the error of a part that cannot be used."""
+
+
+class TooManyBadParts(MessageError):
+    code = "M920"
+
+
+class BadParts:
+    """Counts the parts of a message that would be quarantined, for the `max_bad` of a split. It also keeps the place
+    and cause of the first invalid parts. A cause has no value, which might be hidden."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self.bad = 0
+        self._named: list[str] = []
+        self._findings: list[str] = []
+
+    def add(self, parts: Iterable[NewMessage]) -> None:
+        for part in parts:
+            self.total += 1
+            if part.state == "quarantined":
+                self.bad += 1
+                if self.bad <= _NAMED_PARTS:
+                    self._named.append(_describe(part))
+                    self._findings += _findings(part)[:1]
+
+    def error(self) -> TooManyBadParts:
+        more = ", ..." if self.bad > _NAMED_PARTS else ""
+        counts = f"{self.bad} of {self.total} parts are invalid ({self.bad / self.total:.1%})"
+        text = f"held back whole by {MAX_BAD}: {counts}: {', '.join(self._named)}{more}"
+        text = "; ".join([text, *list(dict.fromkeys(self._findings))[:_NAMED_FINDINGS]])
+        return TooManyBadParts(text, errors=[Problem(TooManyBadParts.code, f"{RULE_PREFIX}{MAX_BAD}")])
+
+
+def _describe(part: NewMessage) -> str:
+    decisions = unpack_values(part.trace)
+    line = decisions["part"][3]
+    causes = [*filter(None, broken_rules(decisions)), part.reason.partition(" ")[0]]
+    return f"{f'line {line}' if line else f'part {part.part}'} ({causes[0]})"
+
+
+def _findings(part: NewMessage) -> list[str]:
+    """The findings of a field list without their values. Any other error can quote a value anywhere in its text."""
+    errors = [item for item in unpack_values(part.trace).get("errors", ()) if item.get("code") == "M370"]
+    return [f"{item['place']} {item['message'].partition('; it is ')[0]}" for item in errors]
 
 
 class PartReader:

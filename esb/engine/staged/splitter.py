@@ -18,9 +18,8 @@ from msgspec.structs import replace
 from esb.config.sections.part_keys import keeps_all_parts
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
-from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.staged.corrected_files import Correction, find_correction
-from esb.engine.staged.part_reader import PartReader
+from esb.engine.staged.part_reader import PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import replan, stored_message, to_progress
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, work_id

@@ -15,7 +15,7 @@ from support.waiting import until
 
 from esb import Incoming
 from esb.admin.control_bus import create_control_bus
-from esb.admin.messages import body_search, search
+from esb.admin.messages import search
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.request_parsing import BadRequest, Forbidden, UnknownName
 from esb.admin.store import message_search
@@ -242,7 +242,7 @@ async def test_the_beginning_of_a_key_finds_nothing_in_a_route_that_hides_it(tmp
 
 
 async def test_words_in_bodies_are_found_but_no_hidden_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(body_search, "MAX_BODY_BYTES", 500)
+    monkeypatch.setattr("esb.admin.messages.search.MAX_BODY_BYTES", 500)
     async with open_bus(tmp_path, route='to = ["erp"]\n[bus]\nname = "b"\nhide = ["customer"]') as bus:
         uid = await send(bus, "1", note="Müller &amp; Söhne for Huber", iban="DE4455667788")
         await send(bus, "2", note="Müller" * 100)

@@ -21,8 +21,8 @@ from esb.features.counters import numbers
 from esb.features.counters.owner import CounterCall, CounterClient, LocalOwner, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve
 from esb.features.workers.retired_stores import count_contents
-from esb.features.workers.rpc_server import RequestHandler
 from esb.features.workers.supervisor import find_retired_workers
+from esb.features.workers.worker import RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
 
 

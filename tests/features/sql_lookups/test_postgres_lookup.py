@@ -11,8 +11,7 @@ from support.servers.databases import PASSWORD, postgresql_server
 
 from esb.config.loader import load
 from esb.config.sections.lookups import read_queries
-from esb.features.sql_lookups.lookup_refresh import fetch
-from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
+from esb.features.sql_lookups.lookup_refresh import LookupUnavailable, fetch, read_rows
 from esb.plugin.registry import load_plugins
 
 pytestmark = pytest.mark.postgres

@@ -18,7 +18,7 @@ from esb.config.locations import decode_companion_files
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
-from esb.features.sql_lookups.sql_lookup import LookupUnavailable, read_rows
+from esb.features.sql_lookups.lookup_refresh import LookupUnavailable, read_rows
 from esb.plugin.registry import load_plugins
 
 CONFIG = """

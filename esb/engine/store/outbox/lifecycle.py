@@ -10,7 +10,7 @@ import msgspec
 
 from esb.engine.staged.store import replies, responses, step_requests
 from esb.engine.store.encryption.sealing import cipher_of, run_sealed
-from esb.engine.store.outbox import idempotency, ordering, positions, sent_records
+from esb.engine.store.outbox import idempotency, ordering, positions
 from esb.engine.store.outbox.accounting import HOUR_S, WAITING_STATES
 from esb.engine.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_BY_SEVERITY, Draft, fingerprint, pack
 from esb.engine.store.outbox.transaction import Transaction
@@ -22,9 +22,12 @@ from esb.engine.store.records import (
     StoredDelivery,
     is_slip,
 )
+from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.remote_steps import Answer
+
+_SAVE = BulkInsert("sent (delivery, route, delivered_at, body, record)")
 
 _ids = msgspec.json.Encoder().encode
 
@@ -60,6 +63,19 @@ VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 RESULTS: Mapping[str, SettlementResult] = {
     state: SettlementResult(state=state) for state in ("open", *STATE_BY_SEVERITY)
 }
+
+
+def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> None:
+    """Saves the request and the response of each delivery's last attempt. A record refers to the body of its delivery,
+    so that the bytes are stored once. Each replaces the record of an earlier attempt."""
+    now = transaction.now
+    rows = [
+        (row.row, row.route, now if item.state == "delivered" else None, row.body_id, item.sent)
+        for item in outcomes
+        if item.sent is not None
+        for row in (item.delivery,)
+    ]
+    _SAVE.insert(transaction.db, rows)
 
 
 class ConcurrentChange(Exception):
@@ -107,7 +123,7 @@ def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> l
     if changed.rowcount != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
-    sent_records.save_records(transaction, items)
+    save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
     if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
         raise ConcurrentChange
@@ -188,7 +204,7 @@ def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSe
     given = (after, due, item.counts, item.maybe_sent, *why, item.note, mark, ended, item.leaves_batch, row.row)
     transaction.db.execute(_SETTLE, given)
     record_nodes(transaction, (row,))
-    sent_records.save_records(transaction, (item,))
+    save_records(transaction, (item,))
     if item.attempt is not None:
         record_attempt(transaction, row.row, item.attempt)
     transaction.entries.change_state(row.target, found.accepted_at, found.size, state, after)

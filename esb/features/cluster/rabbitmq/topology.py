@@ -57,7 +57,7 @@ class Topology(Struct, frozen=True):
 
     @property
     def identity_exchange(self) -> str:
-        """The exchange by which a node recognises its queues (see `queue_identity.py`)."""
+        """The exchange by which a node recognises its queues (see `QueueIdentity`)."""
         return f"{self.group}.witness"
 
     @property

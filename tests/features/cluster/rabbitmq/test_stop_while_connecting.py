@@ -14,11 +14,10 @@ import pytest
 from esb.engine.peers import Disconnected
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq import topic_exchange
-from esb.features.cluster.rabbitmq.broker import PermanentLocks, RabbitMQBroker
+from esb.features.cluster.rabbitmq.broker import ExclusiveLocks, PermanentLocks, RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import Server
 from esb.features.cluster.rabbitmq.consumers import Consumers
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
-from esb.features.cluster.rabbitmq.exclusive_locks import ExclusiveLocks
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.features.cluster.rabbitmq.topology import Topology
 

@@ -30,8 +30,8 @@ from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.lint.review_days import check_source_sunsets
 from esb.features.caller_limits.counts import MAX_ROWS_A_DAY, CallerCounts, read_calls
+from esb.features.report.commands import list_callers
 from esb.features.report.endpoints import report_period
-from esb.features.report.history import list_callers
 from esb.testing.harness import Harness, open_harness, write_config
 
 CONFIG = """

@@ -30,7 +30,7 @@ from support.waiting import until
 
 from esb import OptionError, Receipt, Rejected, Unauthorized, Unavailable
 from esb.clock import VirtualClock
-from esb.features.sql_lookups.sql_lookup import read_rows
+from esb.features.sql_lookups.lookup_refresh import read_rows
 
 MARKS = {
     "postgresql": [pytest.mark.postgres],
