@@ -74,6 +74,10 @@ class VirtualClock:
             heapq.heappop(self._sleepers)
         return self._sleepers[0][0] if self._sleepers else None
 
+    def due_times(self) -> list[float]:
+        """The time at which each sleeper wakes."""
+        return [due for due, _, future in self._sleepers if not future.done()]
+
     def advance(self, seconds: float) -> None:
         """Advances the time and wakes the sleepers that are due. They run when the caller next awaits."""
         self._now += seconds

@@ -267,36 +267,42 @@ class Harness:
     def is_idle(self) -> bool:
         """Whether nothing is in progress at this moment. `settled` waits until that stays so."""
         bus = self.bus
-        parts = (bus.store, bus.staged, bus.subscriptions, bus.watchdog, bus.slots.planner_choice)
+        parts = (bus.store, bus.staged, bus.subscriptions, bus.watchdog, bus.maintenance, bus.slots.planner_choice)
         if bus.store.is_reading or not all(part.is_idle for part in parts):
             return False
         return all(lane.is_idle and _is_lane_idle(lane) for lane in self.bus.outbound.lanes.values())
 
     async def advance(self, seconds: float) -> None:
         """Moves the clock to the due time of each sleeper in turn, and lets the bus work at each."""
-        until = self.clock.now() + seconds
+        began, until = self.clock.now(), self.clock.now() + seconds
         await self.settled()
-        while await self._advance_to_next(until):
+        while await self._advance_to_next(began, until):
             pass
         self.clock.advance(until - self.clock.now())
         await self.settled()
 
-    async def _advance_to_next(self, until: float) -> bool:
-        """Moves the clock to the next sleeper. Returns False when none wakes before `until`."""
-        due = self.clock.next_due()
-        if due is None or due > until:
+    async def _advance_to_next(self, began: float, until: float) -> bool:
+        """Moves the clock to the next sleeper. Returns False when none wakes before `until`.
+
+        The maintenance alone stops the clock only when the time since `began` has doubled, and at the end: a day has
+        17,280 of its intervals."""
+        times = [due for due in self.clock.due_times() if due <= until]
+        if not times:
             return False
-        self.clock.advance(max(due - self.clock.now(), 0))
+        now, maintenance_at = self.clock.now(), self.bus.maintenance.due_at
+        if maintenance_at in times:
+            times[times.index(maintenance_at)] = min(max(maintenance_at, now + (now - began)), until)
+        self.clock.advance(max(min(times) - now, 0))
         await self.settled()
         return True
 
     async def run_until_done(self, seconds: float, sender: asyncio.Future[Any] | None = None) -> bool:
         """Moves the clock until every delivery has ended or waits for an operator, and `sender` has its reply. Returns
         False when that takes longer than `seconds`."""
-        until = self.clock.now() + seconds
+        began, until = self.clock.now(), self.clock.now() + seconds
         await self.settled()
         while (sender is not None and not sender.done()) or await self._has_pending_work():
-            if not await self._advance_to_next(until):
+            if not await self._advance_to_next(began, until):
                 self.clock.advance(until - self.clock.now())
                 return False
         return True

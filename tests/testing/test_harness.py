@@ -47,3 +47,21 @@ async def test_a_read_that_begins_while_the_bus_settles_is_waited_for() -> None:
             read = asyncio.ensure_future(read_after(turns))
             await harness.settled()
             assert read.done(), turns
+
+
+async def test_a_long_advance_has_few_maintenance_runs_and_wakes_all_others_on_time() -> None:
+    async with open_harness(CONFIG) as harness:
+        began, runs = harness.clock.now(), []
+
+        async def note_run() -> None:
+            runs.append(harness.clock.now() - began)
+
+        async def wake_after(seconds: float) -> float:
+            await harness.clock.sleep(seconds)
+            return harness.clock.now() - began
+
+        harness.bus.maintenance.add("test", note_run)
+        sleeper = asyncio.ensure_future(wake_after(25))
+        await harness.advance(300)
+        await harness.advance(5)
+        assert (sleeper.result(), runs) == (25, [5, 10, 20, 25, 50, 100, 200, 300, 305])
