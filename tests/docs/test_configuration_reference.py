@@ -43,18 +43,17 @@ api-key = "file:keys"
 do = [{{ remove = ["body.note"] }}]
 [map.order]
 id = 'body.id'
-[lookup.products]
-csv = "products.csv"
-key = "sku"
-[decision.terms]
-csv = "terms.csv"
-when = {{ country = 'body.country' }}
 [policy.partner]
 retry = "patient"
 [template.csv-to-http]
 params = {{ folder = {{ default = "in" }} }}
 route = {{ from = {{ file = "${{folder}}" }} }}
 """
+TABLES = {
+    "products": '[lookup.products]\ncsv = "products.csv"\nkey = "sku"\n',
+    "terms": "[decision.terms]\ncsv = \"terms.csv\"\nwhen = { country = 'body.country' }\n",
+}
+"""Only an example that names one of these gets it: reading them takes a third of a load."""
 ROUTE = {"owner": '"a"', "from": '{ memory = "in" }', "to": '["erp"]', "do": '[{ read = "json" }, { write = "json" }]'}
 CHANNELS = '[notify.ops]\nwebhook = "https://x"\n[notify.pager]\npagerduty = "secret:erp"\n'
 BESIDE = {
@@ -313,7 +312,8 @@ def shown(section: str, key: str, example: str) -> str:
     elif section != "top":
         beside = BESIDE.get(f"{section} {key}", BESIDE.get(section, "")).format(line=line)
     top = line if section == "top" and key != "esb" else ""
-    return f"{HEAD.format(top=top)}{beside}\n[route.orders]\n{body(route)}{after}"
+    own = f"{beside}\n[route.orders]\n{body(route)}{after}"
+    return HEAD.format(top=top) + "".join(table for word, table in TABLES.items() if word in own) + own
 
 
 def case(key: str, example: str) -> str:
