@@ -160,7 +160,7 @@ class _Walk:
         name = part.name.lower()
         if part.kind in _FORWARDED:
             return self._forwarded(part, depth)
-        if name == "p7m" or (part.kind in _SMIME and not (name and parent)):
+        if name == "smime.p7m" or (part.kind in _SMIME and not (name and parent)):
             return self._signed(part, depth)
         try:
             if (part.kind in _TNEF or name in ("winmail.dat", "win.dat")) and not self._is_named(name):
@@ -218,7 +218,7 @@ class _Walk:
 
     def _signed(self, part: Part, depth: int) -> list[Entry]:
         """A signed file, such as an invoice, is an ordinary attachment: its content has no headers."""
-        data, is_wrapper = bytes(self._open(part)), part.name.lower() in ("", "p7m", "p7z")
+        data, is_wrapper = bytes(self._open(part)), part.name.lower() in ("", "smime.p7m", "smime.p7z")
         if not is_signed_data(data):
             if part.kind in _SMIME and (is_wrapper or "enveloped" in part.options.get("smime-type", "").lower()):
                 raise DecodeError("the mail is encrypted or compressed by S/MIME")
@@ -227,13 +227,13 @@ class _Walk:
         inner = parse_part(content)
         if "content-type" not in inner.headers:
             return []
-        signature = Part(kind=part.kind, body=memoryview(b""), name=part.name or "p7m")
+        signature = Part(kind=part.kind, body=memoryview(b""), name=part.name or "smime.p7m")
         return [*self.entries(inner, "", depth), Entry(signature, reason=_UNVERIFIED)]
 
 
 def _no_content(part: Part, parent: str) -> str:
     """The reason why a part is neither a text nor an attachment; empty for other parts."""
-    is_signature = part.kind.endswith(("pkcs7-signature", "pgp-signature")) or part.name.lower() == "p7s"
+    is_signature = part.kind.endswith(("pkcs7-signature", "pgp-signature")) or part.name.lower() == "smime.p7s"
     if parent == "multipart/signed" and is_signature:
         return _UNVERIFIED
     if parent == "multipart/appledouble" and part.kind == "application/applefile":
