@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -34,7 +35,7 @@ to = ["out"]
 
 @pytest.fixture(autouse=True)
 def no_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.engine.bus.call_hook", lambda spec, **arguments: [])
+    monkeypatch.setattr("esb.engine.bus.enter_hook", AsyncMock())
 
 
 @pytest.mark.parametrize(

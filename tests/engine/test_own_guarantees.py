@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
@@ -52,7 +53,7 @@ HOLDS = pytest.mark.parametrize("hold", [ON_SUBJECT, ON_ROUTE], ids=["subject", 
 
 @pytest.fixture(autouse=True)
 def no_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.engine.bus.call_hook", lambda spec, **arguments: [])
+    monkeypatch.setattr("esb.engine.bus.enter_hook", AsyncMock())
 
 
 @asynccontextmanager
