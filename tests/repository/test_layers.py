@@ -48,7 +48,10 @@ LIBRARY_OWNERS = {
 
 IMPORTED_LATE = (
     "esb.features.workers.workers_api",
+    "esb.admin.messages.live_tests",
     "esb.features.counters.node_owner",
+    "esb.features.cluster.nodes.membership",
+    "esb.features.cluster.nodes.receipts",
     "esb.features.cluster.nodes.group_node",
     "esb.features.cluster.nodes.topic_bridge",
     "esb.config.contracts.json_checker",

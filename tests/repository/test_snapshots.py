@@ -31,6 +31,8 @@ def json_lines(value, depth, path=""):
 
 
 def help_of(command, name, parent=None):
+    # click keeps the option of a command's first call, which has no `-h` if a test has called the command alone.
+    command._help_option = None
     context = click.Context(command, parent, name, terminal_width=110, **command.context_settings)
     yield command.get_help(context)
     if isinstance(command, click.Group):

@@ -1,7 +1,7 @@
 """Stored configurations, and their changes in the journal of actions.
 
-Those that differ from others only by the rows of a lookup database, or by edited rows, may come once a minute. Such a
-one is deleted when no message is left that could be planned by it.
+Configurations that differ only by the rows of a lookup database, or by edited rows, may come once a minute. Such a
+configuration is deleted when no message is left that could be planned by it.
 """
 
 from __future__ import annotations

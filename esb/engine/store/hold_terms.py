@@ -29,7 +29,7 @@ def read_held_routes(db: sqlite3.Connection) -> dict[str, str]:
     return dict(db.execute("SELECT name, route FROM legal_hold ORDER BY name").fetchall())
 
 
-def has_holds_table(db: sqlite3.Connection) -> bool:
+def can_store_holds(db: sqlite3.Connection) -> bool:
     """False for a store before its migration."""
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'legal_hold'").fetchone() is not None
 
@@ -37,7 +37,7 @@ def has_holds_table(db: sqlite3.Connection) -> bool:
 def read_hold_rows(db: sqlite3.Connection) -> list[HoldRow]:
     """All holds by name."""
     query = "SELECT name, route, about FROM legal_hold ORDER BY name"
-    return [HoldRow(*row) for row in db.execute(query)] if has_holds_table(db) else []
+    return [HoldRow(*row) for row in db.execute(query)] if can_store_holds(db) else []
 
 
 def add_holds(transaction: Transaction, found: Iterable[HoldRow]) -> None:

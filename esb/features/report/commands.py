@@ -199,8 +199,8 @@ def _list_limits(response: Report) -> Iterator[str]:
         yield f"the store has no message from before {_minute(response['first'])}"
     elif "previous" in response and response["first"] > response["previous"]["since"]:
         yield f"the period before is incomplete: the store has no message from before {_minute(response['first'])}"
-    if kept_since := response.get("incidents_since"):
-        yield f"incidents that were resolved before {_minute(kept_since)} are no longer kept"
+    if oldest := response.get("incidents_since"):
+        yield f"incidents that were resolved before {_minute(oldest)} are no longer kept"
     if pruned := sum(item["pruned"] for item in response["routes"]):
         yield (
             f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "

@@ -63,7 +63,7 @@ async def test_a_viewer_sees_the_count_and_changes_nothing(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    "limit", ["admin.changes.waiting_update.REQUEST_ROWS", "store.operator.outdated_deliveries.SCANNED_ROWS"]
+    "limit", ["admin.changes.waiting_update.REQUEST_ROWS", "admin.store.outdated_deliveries.SCANNED_ROWS"]
 )
 async def test_a_backlog_beyond_one_request_is_compared_and_updated_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str

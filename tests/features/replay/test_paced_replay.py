@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.merging import merged
 
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
@@ -223,13 +224,12 @@ async def test_an_item_discarded_or_released_during_a_replay_is_not_sent_by_the_
 
 
 def test_a_replay_of_several_stores_runs_while_any_of_them_does() -> None:
-    def merged(*phases: str) -> Any:
-        return merged("/replays", [{"replays": [{"name": "one", "phase": phase, "left": 1}]} for phase in phases])[
-            "replays"
-        ]
+    def replays(*phases: str) -> Any:
+        answers = [{"replays": [{"name": "one", "phase": phase, "left": 1}]} for phase in phases]
+        return merged("/replays", answers)["replays"]
 
-    assert merged("done", "running", "failed") == [{"name": "one", "phase": "running", "left": 3}]
-    assert merged("done", "failed")[0]["phase"] == "failed"
+    assert replays("done", "running", "failed") == [{"name": "one", "phase": "running", "left": 3}]
+    assert replays("done", "failed")[0]["phase"] == "failed"
 
 
 async def test_a_batch_that_the_target_may_have_is_replayed_whole_under_its_id_r13(tmp_path: Path) -> None:

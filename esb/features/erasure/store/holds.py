@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 import msgspec
 from msgspec import Struct
 
-from esb.engine.store.hold_terms import has_holds_table, read_hold_rows
+from esb.engine.store.hold_terms import can_store_holds, read_hold_rows
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Sources, find_family
 from esb.features.erasure.store.subject import Subject
@@ -91,4 +91,4 @@ def count_covered(db: sqlite3.Connection, hold: Hold) -> int:
 
 def count_waiting(db: sqlite3.Connection) -> list[tuple[str, int]]:
     """The erasures that are not complete, each with the number of messages that it waits for."""
-    return db.execute("SELECT id, waits FROM erasure ORDER BY id").fetchall() if has_holds_table(db) else []
+    return db.execute("SELECT id, waits FROM erasure ORDER BY id").fetchall() if can_store_holds(db) else []
