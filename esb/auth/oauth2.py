@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
 import os
 from base64 import b64encode
@@ -17,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.clock import Clock
-from esb.config.durable_write import fsync_folder
+from esb.config.durable_write import fsync_folder, try_lock
 from esb.config.model import AuthSpec
 from esb.config.sealed_files import read_sealed, seal_for
 from esb.errors import DeliveryError, StoreError, Unauthorized, Unavailable
@@ -62,7 +61,7 @@ class GrantFile:
             self._path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._path.parent.mkdir(mode=0o700, exist_ok=True)
             with open(self._path.with_suffix(".lock"), "ab", opener=_open_private) as lock:  # noqa: ASYNC230
-                while not _try_lock(lock.fileno()):  # noqa: ASYNC110  # a blocking flock could not be cancelled
+                while not try_lock(lock.fileno()):  # noqa: ASYNC110  # a blocking flock could not be cancelled
                     await asyncio.sleep(LOCK_POLL_S)
                 if self._unsaved is not None:
                     await self.save(self._unsaved)
@@ -102,14 +101,6 @@ class GrantFile:
 
 def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 class Tokens:

@@ -1,8 +1,9 @@
-"""Writes files so that they survive a crash."""
+"""Writes files so that they survive a crash, and locks them against other processes."""
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
 from contextlib import suppress
@@ -45,3 +46,12 @@ def as_disk_error(error: OSError, what: str) -> StoreError:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return StoreFull(f"{what}: the disk is full")
     return StoreError(f"{what}: {error.strerror or error}")
+
+
+def try_lock(descriptor: int) -> bool:
+    """Whether this process holds the lock now; False while another one does."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -111,10 +111,6 @@ class Parked(Exception):
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
         self.reason = reason
-
-
-MISS_ERROR: Final = "error"
-"""The default of a step's option `miss`: the message is bad data, and the route's `bad` decides about it."""
 
 
 def value_for_missing(miss: Any, error: MessageError) -> Any:

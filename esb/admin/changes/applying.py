@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -53,7 +52,6 @@ from esb.plugin.registry import Registry, is_unchanged, load_plugins
 TESTED_MESSAGES: Final = 500
 _DATED_LINE: Final = re.compile(rb"^[^#\n\d]*\d", re.MULTILINE)
 
-log = logging.getLogger("esb.config")
 
 ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back; change the file, then esb plan"
 ADMIN_STAYS = "the admin API keeps its address and key until the next start"

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import csv
 import io
-import logging
 import os
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -31,7 +30,6 @@ QUERY_TIMEOUT_S: Final = 30.0
 MAX_ROWS: Final = 1_000_000
 """The rows of a lookup are all kept in memory."""
 
-log = logging.getLogger("esb.lookups")
 
 RETRY_DELAY_S: Final = 60.0
 """Before a database is read again after an error, when the schedule names a later time."""

@@ -12,6 +12,7 @@ from collections import deque
 from pathlib import Path
 
 from esb.clock import Clock
+from esb.config.durable_write import try_lock
 from esb.config.model import TargetSpec
 from esb.engine.delivery.flow_control import TokenBucket
 from esb.features.workers.worker_group import WorkerGroup
@@ -172,9 +173,7 @@ class SharedTokenBucket:
 
     def _take_token(self) -> float:
         """Takes a token and returns 0, or returns the seconds until there may be one."""
-        try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(self._file):
             return 0.001
         try:
             now = time.monotonic()

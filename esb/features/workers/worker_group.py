@@ -4,7 +4,6 @@ runs."""
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -17,6 +16,7 @@ from msgspec import Raw
 
 from esb.admin.store.data_folder import worker_folder
 from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
+from esb.config.durable_write import try_lock
 from esb.config.sealed_files import seal_for
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
@@ -84,7 +84,7 @@ class WorkerGroup:
             self.shared_file(f"{name} {self.number}", "part"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
         )
         try:
-            while not _try_lock(descriptor):  # noqa: ASYNC110 (another worker is checking the lock)
+            while not try_lock(descriptor):  # noqa: ASYNC110 (another worker is checking the lock)
                 await asyncio.sleep(0.01)
             yield SourceShare(self, name)
         finally:
@@ -159,7 +159,7 @@ async def _wait_for_lock(descriptor: int, wanted: Path, is_owner: bool) -> None:
             wanted.touch()
         elif (latest := _modified_at(wanted)) != last_sign:
             last_sign, since = latest, time.monotonic()
-        if (is_owner or time.monotonic() - since > AWAY_AFTER_S) and _try_lock(descriptor):
+        if (is_owner or time.monotonic() - since > AWAY_AFTER_S) and try_lock(descriptor):
             return
         await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -171,20 +171,11 @@ async def _wait_until_wanted(wanted: Path, on_release: Callable[[], None]) -> No
     on_release()
 
 
-def _try_lock(descriptor: int) -> bool:
-    """Whether this process holds the lock now; False while another one does."""
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
-
-
 def _is_free(path: Path) -> bool:
     """Whether no process has locked this file."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        return _try_lock(descriptor)
+        return try_lock(descriptor)
     finally:
         os.close(descriptor)
 

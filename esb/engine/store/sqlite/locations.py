@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from esb.config.durable_write import try_lock
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 
@@ -35,9 +36,6 @@ def are_bodies_locked(bodies: Path) -> bool:
     """Whether a process is copying this folder."""
     descriptor = os.open(bodies, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
+        return not try_lock(descriptor)
     finally:
         os.close(descriptor)
-    return False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import logging
 import os
 import re
 import sqlite3
@@ -20,8 +19,6 @@ from esb.engine.store.encryption.sealing import connection_class
 from esb.engine.store.sqlite import migrations
 from esb.errors import SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
 from esb.message.cipher import NO_CIPHER, Cipher
-
-log = logging.getLogger("esb.store")
 
 DATABASE_NAME = "esb.db"
 PAGE_BYTES = 8192
