@@ -92,6 +92,17 @@ def test_the_page_of_maps(reader: Reader) -> None:
     walk(DOCS / "reference" / "maps.md", reader, {})
 
 
+@pytest.mark.parametrize("name", ["dates.md", "passwords.md"])
+def test_a_page_that_needs_no_bus(reader: Reader, name: str) -> None:
+    walk(DOCS / "tasks" / name, reader, {})
+
+
+@pytest.mark.curl
+def test_the_page_of_https(reader: Reader) -> None:
+    reader.ports = {"8443": free_port()}
+    walk(DOCS / "tasks" / "https.md", reader, {})
+
+
 def test_the_page_of_erasure(reader: Reader) -> None:
     reader.ports = {"8080": free_port()}
     walk(DOCS / "tasks" / "erasure.md", reader, {})
