@@ -105,7 +105,7 @@ bench: $(DEV)
 	$(PY) benchmarks/large_bodies.py
 
 docs: $(DEV)
-	$(PY) -m esb.config.tools.reference docs/reference/configuration.md
+	$(PY) -m esb.config.tools.reference docs/reference
 	$(PY) -m esb.config.tools.format_reference docs/reference/format-2.md
 	$(PY) -m esb.cli.reference docs/reference/commands.md
 	PYTHONPATH=tests $(PY) -m support.adapter_overview

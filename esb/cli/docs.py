@@ -19,9 +19,9 @@ _INDEX: Final = "README.md"
 _REFERENCE: Final = MANUAL / "reference"
 _LINK: Final = re.compile(r"!?\[([^\[\]]*)\]\(([^)#:\s]*)(?:#[^)]*)?\)")
 """A link within the manual: its label and its path."""
-_HEADING: Final = re.compile(r"#+ (?:esb ([a-z -]+)|(?:Step )?`\[*(\w+))")
+_HEADING: Final = re.compile(r"#+ (?:esb ([a-z -]+)|(?:Step |Login )?`\[*(\w+))")
 """The name in a heading such as "esb dead show ID", "Step `map`" or "`[retry.NAME]`"."""
-_HTML: Final = re.compile(r'^<!--.*-->\n|<a id="[^"]*"></a>\n?', re.MULTILINE)
+_HTML: Final = re.compile(r'^<!--.*-->\n+|<a id="[^"]*"></a>\n?', re.MULTILINE)
 
 
 @click.command(epilog="Example: esb docs; esb docs troubleshooting; esb docs sftp; esb docs E203")
@@ -49,7 +49,7 @@ def find_text(name: str) -> str | None:
         return format_page(page.read_text("utf-8"), page.parent)
     text = list_sections().get(name)
     related = ", ".join(f"esb docs {topic}" for topic in list_topics() if f"-{name}-" in f"-{topic}-")
-    return text and format_page(text, _REFERENCE) + (f"\n\nSee also: {related}" if related else "")
+    return text and text.rstrip() + (f"\n\nSee also: {related}" if related else "")
 
 
 def format_error_page(code: str) -> str | None:
@@ -85,22 +85,26 @@ def list_topics() -> dict[str, Path]:
 
 
 def list_components() -> dict[str, Path]:
-    """The pages of sources, targets and formats by name. Their index links to them as [`NAME`](PAGE)."""
+    """The pages of sources, targets, formats and steps by name. Their index links to them as [`NAME`](PAGE). A step
+    that shares its page is one of the sections."""
     return {
-        label.strip("`"): index.parent / path
+        link[1].strip("`"): index.parent / link[2]
         for index in _REFERENCE.glob(f"*/{_INDEX}")
-        for label, path in _LINK.findall(index.read_text("utf-8"))
-        if label.startswith("`")
+        for link in _LINK.finditer(index.read_text("utf-8"))
+        if link[1].startswith("`") and "#step-" not in link[0]
     }
 
 
 def list_sections() -> dict[str, str]:
-    """The text on each command, step and `[section]` of the configuration. A command without a section of its own has
-    the one of its group."""
-    pages = "".join((_REFERENCE / name).read_text("utf-8") for name in ("commands.md", "configuration.md"))
+    """The text on each command, step, login and `[section]` of the configuration. A command without a section of its
+    own has the one of its group."""
+    texts = re.split(r"^(?=##+ )", format_page((_REFERENCE / "commands.md").read_text("utf-8"), _REFERENCE), flags=re.M)
+    for page in list_topics().values():
+        if "<!-- keys:" in (text := page.read_text("utf-8")):
+            texts += re.split(r"^(?=## )", format_page(text, page.parent) + "\n\n", flags=re.MULTILINE)
     groups: dict[str, str] = {}
     sections: dict[str, str] = defaultdict(str)
-    for text in re.split(r"^(?=##+ )", pages, flags=re.MULTILINE):
+    for text in texts:
         groups |= dict.fromkeys(re.findall(r"^\| `esb (\w+)` \|", text, re.MULTILINE), text)
         if heading := _HEADING.match(text):
             sections[(heading[1] or heading[2]).strip().replace(" ", "-")] += text

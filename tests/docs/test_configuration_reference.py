@@ -1,8 +1,9 @@
-"""docs/reference/configuration.md says what the code says: every key has a word and an example, and every example is accepted."""
+"""The reference says what the code says: every key has a word and an example, and every example is accepted."""
 
 from __future__ import annotations
 
 import inspect
+import re
 from pathlib import Path
 
 import click
@@ -16,13 +17,16 @@ from support.workbooks import workbook
 from esb.cli import COMMANDS, GROUPS, esb, reference
 from esb.config.loader import load_with_problems
 from esb.config.model import ProbeSpec, Waiver
+from esb.config.sections.logins import LOGIN_KEYS
 from esb.config.toml import keys
-from esb.config.tools.reference import SECTIONS, build_page, describe_keys, read_words
+from esb.config.tools.reference import BLOCK, SECTIONS, describe_keys, fill_pages, read_words
 from esb.plugin.component import RESERVED_KEYS
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
 WORDS = read_words()
+REFERENCE = ROOT / "docs" / "reference"
+PARTS = [f"{kind}.{name}" for kind, name in sorted(REGISTRY.components)] + [f"login.{kind}" for kind in LOGIN_KEYS]
 
 HEAD = """esb = 2
 {top}
@@ -222,10 +226,35 @@ STEPS = {
 }
 
 
+@pytest.fixture(scope="module")
+def pages() -> dict[Path, str]:
+    return {page: page.read_text() for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "errors"}
+
+
 @pytest.mark.slow
-def test_the_page_is_fresh() -> None:
-    """`make docs` writes it anew."""
-    assert (ROOT / "docs" / "reference" / "configuration.md").read_text() == build_page(REGISTRY)
+def test_the_blocks_of_keys_are_fresh() -> None:
+    """`make docs` writes them anew."""
+    assert [page for page, text in fill_pages(REFERENCE, REGISTRY).items() if page.read_text() != text] == []
+
+
+def test_each_part_and_each_section_has_exactly_one_block_of_keys(pages: dict[Path, str]) -> None:
+    blocks = [name for text in pages.values() for names in BLOCK.findall(text) for name in names.split()]
+    assert sorted(blocks) == sorted({*PARTS, *WORDS, "index"} - {"auth"})
+    assert WORDS["auth"].keys() == {key for keys_of_kind in LOGIN_KEYS.values() for key in keys_of_kind}
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_a_part_is_described_once_on_the_page_that_has_its_keys(part: str, pages: dict[Path, str]) -> None:
+    kind, _, name = part.partition(".")
+    title = f"# {'Format' if kind == 'codec' else kind.capitalize()} `{name}`\n"
+    (page,) = (page for page, text in pages.items() for _ in range(text.count(title)))
+    assert part in " ".join(BLOCK.findall(pages[page])).split()
+    assert page.name != "configuration.md"
+    assert f"[`{name}`]({page.relative_to(REFERENCE)}#" in pages[REFERENCE / "configuration.md"]
+    if kind != "login":
+        index = REFERENCE / {"codec": "formats", "step": "steps"}.get(kind, "adapters") / "README.md"
+        links = re.findall(rf"\[`{name}`\]\(([^)#]+)", pages[index])
+        assert {(index.parent / link).resolve() for link in links} == {page}
 
 
 def test_the_page_of_the_commands_is_fresh() -> None:
@@ -252,9 +281,8 @@ def test_the_verbs_that_the_page_tells_once_are_the_same() -> None:
 
 
 def test_every_key_of_the_table_has_its_word() -> None:
-    for name, _, kind, _ in SECTIONS:
-        if kind is not None:
-            assert WORDS[name].keys() == describe_keys(kind).keys(), name
+    for name, kind in SECTIONS.items():
+        assert WORDS[name].keys() == describe_keys(kind).keys(), name
     assert WORDS["top"].keys() == {"esb", "include"}
     assert WORDS["route"].keys() == keys.ROUTE
     assert WORDS["case"].keys() == keys.CASE

@@ -17,7 +17,7 @@ from esb.plugin.secret_readers import SecretReader, reference_to
 
 _REFERENCE: Final = re.compile(r"(env|file|credential):.+")
 _KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", *CALLER_KEYS)
-_ALLOWED_KEYS: Final = {
+LOGIN_KEYS: Final = {
     "bearer": {"bearer"},
     "basic": {"basic", "user", "password"},
     "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token"},
@@ -101,8 +101,8 @@ def _check_login(
     """Reports unknown and missing keys, values that are no texts, and literal secrets."""
     prefix = message_prefix(place)
     for key, item in content.items():
-        if key not in _ALLOWED_KEYS[kind]:
-            keys.add_unknown_key(diagnostics, place, key, suggest_name(key, _ALLOWED_KEYS[kind]), prefix)
+        if key not in LOGIN_KEYS[kind]:
+            keys.add_unknown_key(diagnostics, place, key, suggest_name(key, LOGIN_KEYS[kind]), prefix)
         elif key in STRUCTURED_KEYS:
             for name, text in item.items() if isinstance(item, Mapping) else ():
                 if isinstance(text, str) and (key == "users" or text.startswith("secret:")):
@@ -111,7 +111,7 @@ def _check_login(
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" must be a text', f'write {key} = "..."')
         elif isinstance(item, str) and (key in _SECRET_KEYS.get(kind, ()) or item.startswith("secret:")):
             check_reference(item, secrets, (*place, key), diagnostics)
-    for key in _missing_keys(kind, content):
+    for key in missing_login_keys(kind, content):
         right = f'{key} = "secret:NAME"' if key in _SECRET_KEYS.get(kind, ()) else f'{key} = "..."'
         diagnostics.add(place, "E111", f'{prefix}"{key}" is missing', f"add {right}", key=True)
     if kind == "ntlm" and importlib.util.find_spec("spnego") is None:
@@ -123,7 +123,7 @@ def _check_login(
         diagnostics.add((*place, kind), "E170", f"{prefix}api-key needs a file with the keys", hint)
 
 
-def _missing_keys(kind: str, content: Mapping[str, Any]) -> list[str]:
+def missing_login_keys(kind: str, content: Mapping[str, Any]) -> list[str]:
     needed = set(_REQUIRED_KEYS.get(kind, ()))
     if (kind == "header" and "value" in content) or (kind == "oauth2" and "refresh_token" in content):
         needed.discard("secret")

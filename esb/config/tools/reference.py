@@ -1,13 +1,17 @@
-"""Generates the configuration reference from the Structs and words.toml: each key with type, default and example."""
+"""Fills the blocks of keys in the manual from the Structs and words.toml: each key with type, default and example.
+
+A page asks for a block with `<!-- keys: source.file target.file -->` and `<!-- end -->`. The names are sections of
+words.toml, `login.KIND`, or `index` for the list of all parts."""
 
 from __future__ import annotations
 
-import inspect
+import os
+import re
 import sys
 import types
 import typing
-from collections.abc import Iterator, Mapping
-from functools import cache
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, partial
 from importlib.resources import files
 from pathlib import Path
 from typing import Any, Final, Literal, get_args, get_origin
@@ -20,6 +24,7 @@ from msgspec.structs import fields
 from esb.config import model
 from esb.config.policies import alerts, retry
 from esb.config.sections.decisions import DecisionOptions
+from esb.config.sections.logins import LOGIN_KEYS, missing_login_keys
 from esb.config.sections.lookups import LookupOptions
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
@@ -52,76 +57,39 @@ _UNITS: Final = {
     Any: "anything",
     model.OutcomeSpec: "outcome",
 }
-SECTIONS: Final[tuple[tuple[str, str, type[Struct] | None, str], ...]] = (
-    ("top", "At the top of the file", None, "These keys are written before the first `[section]`."),
-    ("bus", "`[bus]`", model.BusSettings, "Settings of the whole bus. Main file only."),
-    ("bus.outbox", "`[bus.outbox]`", model.OutboxLimits,
-     "How much may wait in the store. When the limit is reached, sources reject new messages."),
-    ("bus.tracing", "`[bus.tracing]`", model.Tracing,
-     "Sends spans to OpenTelemetry: [logs and tracing](../tasks/logs-and-tracing.md)."),
-    ("bus.canary", "`[bus] canary = { ... }`", model.Canary,
-     "Another configuration, tried beside the running one: [canary](../tasks/canary.md)."),
-    ("defaults", "`[defaults]`", model.Defaults,
-     "Values for routes and targets that set none themselves. Main file only."),
-    ("retain", "`retain = { ... }`", model.Retention,
-     "How long finished messages are kept. In `[defaults]` or in a route."),
-    ("route", "`[route.NAME]`", None, "A route takes messages from its sources and sends them to targets."),
-    ("case", "An item of `cases`", None,
-     "The first matching case counts. A message that matches no case is handled as `unmatched` says."),
-    ("choice", "Recipients from the message", None,
-     "`to = { from = ..., allow = [...] }`: the message names its recipients."),
-    ("source", "Keys of every source", None, "In `from = { ... }`, beside the options of the source."),
-    ("step", "Keys of every step", None, "In `do`, beside the options of the step."),
-    ("target", "`[target.NAME]`", None, "Keys of every target, beside the options of its adapter."),
-    ("batch", "`batch = { ... }`", model.BatchSpec, "For a target that takes several deliveries in one call."),
-    ("listener", "`[listener.NAME]`", model.Listener, "An address that HTTP sources share."),
-    ("listener.tls", "`tls = { ... }`", model.TlsOptions,
-     "The certificates of a listener. They are read again when the files change."),
-    ("tls", "`tls = { ... }` of a source or target", Tls,
-     "`tls = {}` trusts the authorities of the system. The files are read again when they change."),
-    ("retry.transient", "`[retry.NAME]` transient", retry.TransientPolicy,
-     "For temporary errors: connection refused, network errors, status 5xx."),
-    ("retry.throttled", "`[retry.NAME]` throttled", retry.ThrottledPolicy,
-     "For targets that ask esb to wait: status 429, and 503 with a time."),
-    ("retry.auth", "`[retry.NAME]` auth", retry.AuthPolicy, "For failed logins: status 401."),
-    ("retry.permanent", "`[retry.NAME]` permanent", retry.PermanentPolicy,
-     "For rejected deliveries: any other status 4xx. A retry does not help."),
-    ("retry.unknown", "`[retry.NAME]` unknown", retry.UnknownPolicy,
-     "For deliveries that were sent and got no response: the target may have them."),
-    ("retry.fault", "`[retry.NAME]` fault", retry.FaultPolicy, "For errors in the code of a plugin."),
-    ("auth", "`[auth.NAME]`", None, "A login, with exactly one of the keys that name a kind: for other systems, or "
-     "[for callers](../tasks/check-callers.md)."),
-    ("user", "`[user.NAME]`", model.UserSpec,
-     "A user of the page and the admin API: [users and roles](../tasks/users-and-roles.md)."),
-    ("group", "`[group.NAME]`", model.GroupSpec,
-     "The rights of the people in a group of a directory or provider: [single sign-on](../tasks/single-sign-on.md)."),
-    ("test", "`[[test]]`", None, "Run by `esb test`, without a network and with a simulated clock."),
-    ("probe", "`[[probe]]`", None,
-     "A test message that the running bus sends regularly, to check that a route works."),
-    ("alert", "`[alert.NAME]`", alerts.AlertSpec,
-     "What is watched, and who is notified: [alerts](../tasks/alerts.md)."),
-    ("alert.escalate", "`escalate = { ... }`", alerts.Escalation, "More channels for a condition that lasts."),
-    ("notify", "`[notify.NAME]`", alerts.Channel,
-     "A channel for alerts. It has exactly one of the keys `webhook slack pagerduty smtp`."),
-    ("lookup", "`[lookup.NAME]`", LookupOptions, "Rows of a CSV file or a database, found by a key."),
-    ("decision", "`[decision.NAME]`", DecisionOptions, "A decision table: rules as rows of a CSV file."),
-    ("policy", "`[policy.NAME]`", model.PolicySpec, "Settings for errors, for the routes and targets that name it."),
-    ("topic", "`[topic.\"NAME\"]`", model.TopicSpec,
-     "Settings of a topic. The section is optional: a topic exists as soon as a route publishes to it."),
-    ("template", "`[template.NAME]`", model.TemplateSpec,
-     "A route with parameters, for several similar routes: [templates](../tasks/templates.md)."),
-    ("template.params", "An item of `params`", model.TemplateParameter,
-     "`${name}` in a text of the template is replaced by the value."),
-    ("waive", "`[[waive]]`", None,
-     "Accepts a warning of `esb check`, or [W480](errors/W480.md) in the status, until a date."),
-)  # fmt: skip
-"""Section of words.toml, title, the Struct with the types and defaults, introduction."""
-_KINDS: Final = {
-    "source": "Sources: `from = { ... }`",
-    "target": "Targets: `[target.NAME]`",
-    "step": "Steps: `do = [{ ... }]`",
-    "codec": "Formats: options beside `read` and `write`",
+SECTIONS: Final[Mapping[str, type[Struct]]] = {
+    "bus": model.BusSettings,
+    "bus.outbox": model.OutboxLimits,
+    "bus.tracing": model.Tracing,
+    "bus.canary": model.Canary,
+    "defaults": model.Defaults,
+    "retain": model.Retention,
+    "batch": model.BatchSpec,
+    "listener": model.Listener,
+    "listener.tls": model.TlsOptions,
+    "tls": Tls,
+    "retry.transient": retry.TransientPolicy,
+    "retry.throttled": retry.ThrottledPolicy,
+    "retry.auth": retry.AuthPolicy,
+    "retry.permanent": retry.PermanentPolicy,
+    "retry.unknown": retry.UnknownPolicy,
+    "retry.fault": retry.FaultPolicy,
+    "user": model.UserSpec,
+    "group": model.GroupSpec,
+    "alert": alerts.AlertSpec,
+    "alert.escalate": alerts.Escalation,
+    "notify": alerts.Channel,
+    "lookup": LookupOptions,
+    "decision": DecisionOptions,
+    "policy": model.PolicySpec,
+    "topic": model.TopicSpec,
+    "template": model.TemplateSpec,
+    "template.params": model.TemplateParameter,
 }
+"""The sections of words.toml whose types and defaults are those of a Struct."""
+BLOCK: Final = re.compile(r"<!-- keys: (.+?) -->\n.*?<!-- end -->", re.DOTALL)
+_LINK: Final = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
+_KINDS: Final = {"source": "Source", "target": "Target", "codec": "Format", "step": "Step", "login": "Login"}
 
 
 @cache
@@ -166,7 +134,7 @@ def format_default(value: Any) -> str:
         case model.OutcomeSpec():
             return f'`"{value.kind}"`'
         case Struct():
-            return "as below"
+            return "the defaults of its keys"
         case units.Duration() | units.Size() | units.Rate() | units.Percent() | str():
             return f'`"{_escape(value)}"`'
         case list() | tuple():
@@ -198,54 +166,95 @@ def _format_row(key: str, kind: str, preset: str, word: Mapping[str, str]) -> st
     return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
 
 
-def _format_table(rows: Iterator[str]) -> str:
+def _format_table(rows: Iterable[str]) -> str:
     return "\n".join(["| key | type | default | example | purpose |", "| --- | --- | --- | --- | --- |", *rows])
 
 
-def _format_section(name: str, title: str, kind: type[Struct] | None, text: str) -> str:
-    """One section of the configuration. Raises KeyError for a key without an entry in words.toml."""
+def _section_rows(name: str) -> list[str]:
+    """Raises KeyError for a key without an entry in words.toml."""
     words = read_words()[name]
-    types = {} if kind is None else describe_keys(kind)
+    types = describe_keys(SECTIONS[name]) if name in SECTIONS else {}
     if missing := [key for key in types if key not in words]:
         raise KeyError(f"words.toml: [{name}] has no entry for {', '.join(missing)}")
-    rows = (
+    return [
         _format_row(key, *types.get(key, (word.get("type", ""), word.get("default", ""))), word)
         for key, word in words.items()
-    )
-    return f"## {title}\n\n{text}\n\n{_format_table(rows)}\n"
+    ]
 
 
-def _format_component(item: Component[Any]) -> str:
-    """The section of one component: description, options and example. The docstring of its options is used when
-    words.toml has no entry."""
-    words = read_words().get(f"{item.kind}.{item.name}", {})
-    docstring = inspect.getdoc(item.options) or ""
-    about = "" if words or docstring.startswith(f"{item.options.__name__}(") else f" {docstring}"
+def _login_rows(kind: str) -> list[str]:
+    """The keys of `[auth.NAME]` for one kind. An entry such as `about_ldap` replaces `about` for that kind."""
+    required = {kind, *missing_login_keys(kind, {kind: ""})}
+    rows = []
+    for key, entry in read_words()["auth"].items():
+        if key in LOGIN_KEYS[kind]:
+            word = {field: entry.get(f"{field}_{kind}", text) for field, text in entry.items()}
+            rows.append(_format_row(key, word["type"], "required" if key in required else word["default"], word))
+    return rows
+
+
+def _component_rows(item: Component[Any]) -> list[str]:
+    words = read_words()[f"{item.kind}.{item.name}"]
     rows = []
     for field, (kind, preset) in describe_keys(item.options).items():
         key = item.name if field == item.main else field
         if field != "codec_options" and not (item.kind == "codec" and field == item.main):
-            rows.append(_format_row(key, kind, preset, words.get(key, {})))
-    needs = "".join(f" Needs `{install_hint(extra)}`." for extra in sorted(set(item.needs.values())))
-    example = item.example.strip("\n")
-    description = f"{item.about.rstrip('.')}.{about}{needs}"
-    title = f"{'Format' if item.kind == 'codec' else item.kind.capitalize()} `{item.name}`"
-    return f"### {title}\n\n{description}\n\n{_format_table(iter(rows))}\n\n```\n{example}\n```\n"
+            rows.append(_format_row(key, kind, preset or words[key].get("default", ""), words[key]))
+    return rows
 
 
-def build_page(registry: Registry) -> str:
-    """The whole text of `docs/reference/configuration.md`."""
-    head = (files("esb.config.tools") / "reference.md").read_text("utf-8")
-    parts = [head, *(_format_section(*section) for section in SECTIONS)]
+def _format_components(items: Sequence[Component[Any]]) -> str:
+    """A table for each component. Keys that are the same in all of them get one table, if there are several."""
+    rows = [_component_rows(item) for item in items]
+    shared = [row for row in rows[0] if all(row in others for others in rows)]
+    shared = shared if len(items) > 1 and len(shared) > 2 else []
+    parts = []
+    for item, own in zip(items, rows, strict=True):
+        parts.append(f"### {_KINDS[item.kind]} `{item.name}`")
+        parts += [f"Needs `{install_hint(extra)}`." for extra in sorted(set(item.needs.values()))]
+        own = [row for row in own if row not in shared]
+        parts.append(_format_table(own) if own else "All its keys are in the shared table below.")
+    if shared:
+        names = " and ".join(dict.fromkeys(f"`{item.name}`" for item in items))
+        parts += [f"### Shared keys of {names}", _format_table(shared)]
+    return "\n\n".join(parts)
+
+
+def _format_index(places: Mapping[str, Path], folder: Path) -> str:
+    lines = ["| kind | names |", "| --- | --- |"]
     for kind, title in _KINDS.items():
-        parts.append(f"## {title}\n")
-        parts += [
-            _format_component(item)
-            for (component_kind, _), item in sorted(registry.components.items())
-            if component_kind == kind
-        ]
-    return "\n".join(parts)
+        names = sorted(name.partition(".")[2] for name in places if name.startswith(f"{kind}."))
+        links = (f"[`{name}`]({places[f'{kind}.{name}'].relative_to(folder)}#{title.lower()}-{name})" for name in names)
+        lines.append(f"| {title.lower()}s | {', '.join(links)} |")
+    return "\n".join(lines)
+
+
+def _format_block(names: Sequence[str], registry: Registry) -> str:
+    """Sources, targets and formats bring their headings. All other blocks are one table below a heading of the page."""
+    components = {f"{kind}.{name}": item for (kind, name), item in registry.components.items()}
+    kind, _, name = names[0].partition(".")
+    if kind == "login":
+        return _format_table(_login_rows(name))
+    if names[0] not in components:
+        return _format_table(_section_rows(names[0]))
+    if kind == "step":
+        return _format_table(_component_rows(components[names[0]]))
+    return _format_components([components[name] for name in names])
+
+
+def fill_pages(folder: Path, registry: Registry) -> dict[Path, str]:
+    """The new text of each page of the reference that has blocks. Links in words.toml start at `folder`."""
+    texts = {page: text for page in sorted(folder.rglob("*.md")) if BLOCK.search(text := page.read_text("utf-8"))}
+    places = {name: page for page, text in texts.items() for names in BLOCK.findall(text) for name in names.split()}
+
+    def fill(page: Path, block: re.Match[str]) -> str:
+        text = _format_index(places, folder) if block[1] == "index" else _format_block(block[1].split(), registry)
+        text = _LINK.sub(lambda link: os.path.relpath(folder / link[0], page.parent), text)
+        return f"<!-- keys: {block[1]} -->\n\n{text}\n\n<!-- end -->"
+
+    return {page: BLOCK.sub(partial(fill, page), text) for page, text in texts.items()}
 
 
 if __name__ == "__main__":
-    Path(sys.argv[1]).write_text(build_page(load_plugins()), "utf-8")
+    for path, filled in fill_pages(Path(sys.argv[1]), load_plugins()).items():
+        path.write_text(filled, "utf-8")
