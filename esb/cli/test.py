@@ -22,6 +22,7 @@ from esb.config.model import Config, TestSpec
 from esb.errors import Closing, ConfigError, counted
 from esb.plugin.registry import Registry
 from esb.testing.config_tests.run_one import given_body
+from esb.testing.config_tests.wanted_files import with_wanted_files
 
 if TYPE_CHECKING:
     from esb.admin.messages.inject import TestResult
@@ -193,7 +194,7 @@ def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins:
         "given": _encode_json(
             {key: value for key, value in spec.given.items() if key in ("header", "source")}
         ).decode(),
-        "expect": _encode_json(spec.expect).decode(),
+        "expect": _encode_json(with_wanted_files(config, spec).expect).decode(),
         "to": stand_ins,
     }
     return {**result, **cast("TestResult", call_api(file, "POST", "/try", request, local=False))}

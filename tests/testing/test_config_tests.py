@@ -120,8 +120,7 @@ holds = { bank = 'body.total > 2000' }"""
         "delivered: expected wms 1, it was bank 1, wms 1",
         "bodies of bank:\n  total: expected 1, it was 1001.10\n  items[1]: expected 3, it was 2\n"
         "  more: expected true, it is missing",
-        'bodies of wms:\n  - what is expected\n  + what came\n   {\n  -  "total": 1001.20,\n  +  "total": 1001.10,\n'
-        '     "items": [',
+        "bodies of wms:\n  total: expected 1001.20, it was 1001.10",
         "holds of bank:\n  body.total > 2000 is not true\n  body.total is 1001.10",
     )
     assert result.explained is not None

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import base64
 import inspect
+import json
 import logging
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.waiting import until
 
 from esb.admin.control_bus import ControlBus
@@ -24,6 +26,7 @@ from esb.clock import VirtualClock
 from esb.config.model import Retention
 from esb.engine.store.journeys import list_deliveries
 from esb.plugin.option_types import Duration
+from esb.testing.config_tests.wanted_files import with_wanted_files
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -176,6 +179,21 @@ async def test_a_test_is_tried_in_the_running_bus() -> None:
         assert await in_time(harness, run_test(control, refused)) == {"failures": []}
         with pytest.raises(InvalidStandIn, match="replaces several"):
             await run_test(control, {**ask, "expect": good, "to": {"archive": "sandbox", "erp": "sandbox"}})
+
+
+async def test_a_running_bus_compares_with_a_wanted_file_and_reads_none_that_a_request_names(tmp_path) -> None:
+    (file := tmp_path / "want.json").write_text('{"id": 2, "lines": []}')
+    async with open_harness(CONFIG + WELL) as harness:
+        config = harness.bus.config
+        control = ControlBus(config, writable_access(harness.bus.store), harness.bus)
+        body = base64.b64encode(b'{"id": 1, "lines": []}').decode()
+        test = replace(config.probes[0], expect={"bodies": {"archive": {"file": str(file)}}})
+        found = []
+        for expect in (with_wanted_files(config, test).expect, test.expect):
+            ask = {"name": "a", "route": "orders", "body": body, "given": "{}", "expect": json.dumps(expect)}
+            found += (await in_time(harness, run_test(control, ask)))["failures"]
+        assert found[0] == "bodies of archive:\n  id: expected 2, it was 1"
+        assert "file not found" in found[1]
 
 
 async def in_time(harness: Harness, work: Coroutine[Any, Any, Any]) -> Any:

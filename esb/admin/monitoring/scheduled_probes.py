@@ -74,10 +74,12 @@ async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     """Runs one probe. A failure is logged once, until the probe succeeds again."""
     from esb.admin.messages.live_tests import run_live_test
     from esb.testing.config_tests.run_one import given_body
+    from esb.testing.config_tests.wanted_files import with_wanted_files
 
     previous, name = bus.parts[ProbeResults].get(probe.name), f"probe.{probe.name}"
     try:
-        failures = await run_live_test(bus, probe, await asyncio.to_thread(given_body, bus.config, probe), probe.to)
+        test = await asyncio.to_thread(with_wanted_files, bus.config, probe)
+        failures = await run_live_test(bus, test, await asyncio.to_thread(given_body, bus.config, probe), probe.to)
     except (EsbError, OSError, KeyError) as error:
         failures = (describe(error),)
     now, text = bus.clock.now(), "; ".join(failures)

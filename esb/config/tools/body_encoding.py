@@ -15,11 +15,11 @@ def named_encoding(config: Config, route_name: str, target: str = "") -> str:
         return ""
     if not target:
         return next(iter(_list_encodings(route.do)), "")
-    found = {next(reversed(_list_encodings(steps)), "") for steps in _ways(config, route, target)}
+    found = {next(reversed(_list_encodings(steps)), "") for steps in ways_to_target(config, route, target)}
     return found.pop() if len(found) == 1 else ""
 
 
-def _ways(config: Config, route: RouteSpec, target: str) -> Iterator[Sequence[StepSpec]]:
+def ways_to_target(config: Config, route: RouteSpec, target: str) -> Iterator[Sequence[StepSpec]]:
     """The steps of each way through the route to a target."""
     last = config.targets[target].do if target in config.targets else ()
     for steps, recipients in (((), route.to), *((case.do, case.to) for case in route.cases)):

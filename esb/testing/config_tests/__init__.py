@@ -28,6 +28,7 @@ from esb.testing.config_tests.coverage import Coverage
 from esb.testing.config_tests.crash import memory_folder
 from esb.testing.config_tests.expectations import check_expectations, redact_failures
 from esb.testing.config_tests.run_one import MessageOutcome, given_body, given_headers, run_test
+from esb.testing.config_tests.wanted_files import with_wanted_files
 from esb.testing.harness import RARE_MAINTENANCE_S, Harness, open_config_harness
 
 MAX_HELD = 10_000
@@ -113,7 +114,8 @@ async def _run_test(
         outcome = await run_test(harness, spec, body)
         if coverage is not None:
             coverage.record_attempts(outcome)
-        failures = redact_failures(config, body, check_expectations(spec, outcome, harness.bus.services))
+        unmet = check_expectations(with_wanted_files(config, spec), outcome, harness.bus.services)
+        failures = redact_failures(config, body, unmet)
     except (EsbError, OSError) as error:
         prefix = "" if isinstance(error, ConfigError) else f"{getattr(error, 'code', 'given')} "
         return Result(spec.name, spec.route, (f"{prefix}{error}",))

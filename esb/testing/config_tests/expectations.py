@@ -2,34 +2,39 @@
 
 from __future__ import annotations
 
-import difflib
-import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import date, time
-from decimal import Decimal
+from functools import partial
+from itertools import zip_longest
 from typing import Any, Final
 
-import msgspec
+from msgspec import UNSET
 
 from esb.config.model import Config, ScenarioSpec
 from esb.config.pseudonyms import build_mask
+from esb.dry_run.result_format import find_result_format
 from esb.engine.routing.component_services import BusServices
-from esb.errors import MessageError
+from esb.errors import MessageError, counted
+from esb.message.comparison import Difference, DocumentFormat, Keys, compare_documents, format_value, read_document
 from esb.message.content_type import ContentType
 from esb.message.message import Headers, Message
+from esb.message.tree_rules import TreeRules
 from esb.plugin.option_types import Duration
 from esb.testing.config_tests.run_one import MessageOutcome
+from esb.testing.config_tests.wanted_files import names_file, split_content
 from esb.testing.harness import Received
 
-_MISSING = object()
+MAX_DIFFERENCES: Final = 20
+"""Differences of one body that are listed."""
 ACCEPTED_ONLY_KEYS: Final = frozenset({"case", "state", "dropped", "parts", "ends"})
 """Keys of `expect` that only an accepted message can fulfil."""
 
 
 def check_expectations(spec: ScenarioSpec, outcome: MessageOutcome, services: BusServices) -> list[str]:
-    """Every expectation that was not met; empty when the test has passed."""
+    """Every expectation that was not met; empty when the test has passed. It reads no file: see `with_wanted_files`."""
     expect = spec.expect
-    failures = list(_check_reply(expect, outcome))
+    reader = DeliveryReader(services, spec.route)
+    failures = list(_check_reply(expect, outcome, reader))
     if outcome.journey is not None:
         failures += _check_outcome(expect, outcome)
     elif not failures and ("reply" not in expect or ACCEPTED_ONLY_KEYS & set(expect)):
@@ -40,9 +45,8 @@ def check_expectations(spec: ScenarioSpec, outcome: MessageOutcome, services: Bu
             failures.append(
                 f"{key}: expected {_format_counts(expect[key])}, it was {_format_counts(got)}{_format_reason(outcome)}"
             )
-    reader = DeliveryReader(services)
     for name, wanted in expect.get("bodies", {}).items():
-        failures += _check_deliveries("bodies", name, wanted, outcome, lambda item, got: _check_body(item, got, reader))
+        failures += _check_deliveries("bodies", name, wanted, outcome, partial(reader.check_body, name))
     for name, wanted in expect.get("holds", {}).items():
         failures += _check_deliveries("holds", name, wanted, outcome, reader.check_expression)
     return failures
@@ -54,7 +58,7 @@ def redact_failures(config: Config, body: bytes, failures: Iterable[str]) -> lis
     return [mask.values(line) for line in failures]
 
 
-def _check_reply(expect: Mapping[str, Any], outcome: MessageOutcome) -> Iterator[str]:
+def _check_reply(expect: Mapping[str, Any], outcome: MessageOutcome, reader: DeliveryReader) -> Iterator[str]:
     """Compares the sender's reply, and whether everything ended in time."""
     wanted = expect.get("reply")
     reply = wanted if isinstance(wanted, Mapping) else {} if wanted is None else {"status": wanted}
@@ -64,7 +68,7 @@ def _check_reply(expect: Mapping[str, Any], outcome: MessageOutcome) -> Iterator
         text = f": {outcome.reply_body.decode(errors='replace')}" if outcome.reply_body else ""
         yield f"reply: expected {reply['status']}, it was {outcome.status}{text}"
     if "body" in reply:
-        for line in compare_body(reply["body"], outcome.reply_body, _parse_json(outcome.reply_body)):
+        for line in reader.compare(reply["body"], outcome.reply_body):
             yield f"reply: {line}"
     if not outcome.is_finished:
         duration = Duration(outcome.seconds)
@@ -133,66 +137,32 @@ def _check_deliveries(key: str, name: str, wanted: Any, outcome: MessageOutcome,
             yield "\n".join([f"{key} of {place}:", *(f"  {line}" for line in lines)])
 
 
-def _check_body(wanted: Any, received: Received, reader: DeliveryReader) -> list[str]:
-    return list(compare_body(wanted, received.body, None if isinstance(wanted, str) else reader.decode(received)))
-
-
-def compare_body(wanted: Any, body: bytes, tree: Any) -> Iterator[str]:
-    """Differences between a body and the expected one. A text must be equal; a map must be a part of the body."""
-    if not isinstance(wanted, str):
-        yield from _compare_part(wanted, tree, "")
-    elif wanted.encode() != body:
-        text = body.decode(errors="replace")
-        yield from _diff_texts(wanted, text)
-
-
-def _diff_texts(wanted: str, actual: str) -> Iterator[str]:
-    """The lines that differ. JSON is formatted first, so that each value has a line of its own."""
-    expected_lines, actual_lines = _split_lines(wanted), _split_lines(actual)
-    if expected_lines == actual_lines:
-        yield "the same values in another spelling"
-        expected_lines, actual_lines = wanted.splitlines(), actual.splitlines()
-    yield from ("- what is expected", "+ what came")
-    lines = difflib.unified_diff(expected_lines, actual_lines, n=1, lineterm="")
-    yield from (line for line in lines if not line.startswith(("---", "+++", "@@")))
-
-
-def _split_lines(text: str) -> list[str]:
-    tree = _parse_json(text.encode())
-    if not isinstance(tree, (dict, list)):
-        return text.splitlines()
-    return msgspec.json.format(text, indent=2).splitlines()
-
-
-def _compare_part(part: Any, whole: Any, path: str) -> Iterator[str]:
+def _compare_part(part: Any, whole: Any, path: Keys = ()) -> Iterator[Difference]:
     """Every place at which `part` differs from `whole`."""
     if isinstance(part, Mapping) and isinstance(whole, Mapping):
         for key, value in part.items():
-            yield from _compare_part(value, whole.get(key, _MISSING), f"{path}.{key}" if path else str(key))
+            yield from _compare_part(value, whole.get(key, UNSET), (*path, key))
     elif isinstance(part, list) and isinstance(whole, list) and len(part) == len(whole):
         for index, value in enumerate(part):
-            yield from _compare_part(value, whole[index], f"{path}[{index}]")
+            yield from _compare_part(value, whole[index], (*path, index))
     elif type(part) is bool or type(whole) is bool:
         if part is not whole:
-            yield _format_mismatch(part, whole, path)
+            yield Difference(path, part, whole)
     elif (part.isoformat() if isinstance(part, (date, time)) else part) != whole:
-        yield _format_mismatch(part, whole, path)
+        yield Difference(path, part, whole)
 
 
-def _format_mismatch(part: Any, whole: Any, path: str) -> str:
-    came = "it is missing" if whole is _MISSING else f"it was {_format_value(whole)}"
-    return f"{path or 'the whole'}: expected {_format_value(part)}, {came}"
-
-
-def _format_value(value: Any) -> str:
-    return str(value) if isinstance(value, Decimal) else json.dumps(value, ensure_ascii=False, default=str)
-
-
-def _parse_json(body: bytes) -> Any:
+def _compare_document(wanted: bytes, body: bytes, format: DocumentFormat, *, exact: bool = False) -> list[str]:
+    """The first differences between two whole documents."""
     try:
-        return json.loads(body, parse_float=Decimal)
-    except ValueError:
-        return None
+        lines = [str(difference) for difference in compare_documents(wanted, body, format)]
+    except MessageError as error:
+        return [f"{error.code} {error}"]
+    if exact and not lines and wanted != body:
+        at = next(at for at, (one, other) in enumerate(zip_longest(wanted, body)) if one != other)
+        return [f"the same content in another spelling, from byte {at + 1} on"]
+    more = [f"and {counted(len(lines) - MAX_DIFFERENCES, 'more difference')}"] if len(lines) > MAX_DIFFERENCES else []
+    return [*lines[:MAX_DIFFERENCES], *more]
 
 
 def decode_body(services: BusServices, body: bytes, media: str = "") -> Any:
@@ -208,8 +178,31 @@ def decode_body(services: BusServices, body: bytes, media: str = "") -> Any:
 class DeliveryReader:
     """Decodes the deliveries that a target received."""
 
-    def __init__(self, services: BusServices) -> None:
+    def __init__(self, services: BusServices, route: str) -> None:
         self._services = services
+        self._route = route
+
+    def check_body(self, target: str, wanted: Any, received: Received) -> list[str]:
+        """The differences between a delivery and the wanted body."""
+        return self.compare(wanted, received.body, target, received.media)
+
+    def compare(self, wanted: Any, body: bytes, target: str = "", media: str = "") -> list[str]:
+        """The differences between a body and the wanted one. A text or a file is the whole body; fields are a part of
+        it. `{ file = ... }` is a field if the body has that field with that value."""
+        fields, content = split_content(wanted.encode() if isinstance(wanted, str) else wanted)
+        services = self._services
+        if fields == body or not (differences := list(_compare_part(fields, decode_body(services, body, media)))):
+            return []
+        format = find_result_format(services.config, services.codec, self._route, target, body, media)
+        if isinstance(fields, bytes):
+            return _compare_document(fields, body, format)
+        if content is not None:
+            return _compare_document(content, body, format, exact=fields.get("exact", False))
+        if format.decode is not None and not TreeRules.of(format.name).xml:
+            differences = list(_compare_part(fields, read_document(body, format)))
+        if differences and names_file(fields):
+            return [f"file not found: {fields['file']}", f"as a field, {differences[0]}"]
+        return [str(difference) for difference in differences]
 
     def decode(self, received: Received) -> Any:
         """The body as a tree."""
@@ -229,6 +222,6 @@ class DeliveryReader:
         trace = self._services.environment.compile(text).trace(self._services.scope(message))
         if trace.value is True:
             return []
-        sides = [(source, _format_value(value)) for leaf in trace.leaves for source, value in leaf.sides]
+        sides = [(source, format_value(value)) for leaf in trace.leaves for source, value in leaf.sides]
         values = dict.fromkeys(f"{source} is {value}" for source, value in sides if source != value)
         return [f"{text} is not true{': ' + trace.error if trace.error else ''}", *values]

@@ -17,6 +17,7 @@ from esb.plugin.option_types import Duration
 from esb.plugin.sources import Accepted
 from esb.plugin.targets import Reply
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
+from esb.testing.config_tests.wanted_files import folder_of_test
 from esb.testing.harness import Harness, Received
 
 
@@ -55,9 +56,7 @@ class MessageOutcome(Struct, frozen=True, kw_only=True):
 def given_body(config: Config, spec: ScenarioSpec) -> bytes:
     """The body of the test's message: `{ file = }` beside the file that has the test, or `{ text = }`."""
     if "file" in spec.given:
-        folder = config.folder if config.source_map is None else config.source_map.folder(spec.place)
-        body: bytes = (folder / str(spec.given["file"])).read_bytes()
-        return body
+        return (folder_of_test(config, spec) / str(spec.given["file"])).read_bytes()
     return str(spec.given.get("text", "")).encode()
 
 

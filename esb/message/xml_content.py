@@ -1,0 +1,62 @@
+"""Reads XML for a comparison. The tree of the codec does not do for that: it has no namespaces."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from lxml import etree
+
+from esb.errors import DecodeError
+from esb.message.element_text import TEXT_KEY
+from esb.message.xml_doctype import split_doctype
+from esb.message.xml_threads import prepare_lxml
+
+prepare_lxml()
+
+_XSI: Final = "{http://www.w3.org/2001/XMLSchema-instance}"
+_INDENTATION: Final = re.compile(r"\A[ \t]*+\n[ \t\n]*+")
+
+
+def read_xml_content(text: str) -> dict[str, Any]:
+    """The document as `{root: content}`. An element has `@xmlns` where its namespace is not that of its parent. Raises
+    DecodeError."""
+    parser = etree.XMLParser(
+        encoding="utf-8", resolve_entities=False, no_network=True, remove_comments=True, remove_pis=True
+    )
+    try:
+        root = etree.fromstring(split_doctype(text.lstrip().encode())[1], parser)
+    except etree.XMLSyntaxError as error:
+        raise DecodeError(str(error.msg), line=error.lineno) from error
+    return {etree.QName(root).localname: _read_element(root, "")}
+
+
+def _read_element(element: Any, outer_namespace: str) -> Any:
+    namespace = etree.QName(element).namespace or ""
+    fields: dict[str, Any] = {} if namespace == outer_namespace else {"@xmlns": namespace}
+    for name, value in element.attrib.items():
+        fields[f"@{name.replace(_XSI, 'xsi:')}"] = _type_name(element, value) if name == f"{_XSI}type" else value
+    children: dict[str, list[Any]] = {}
+    for child in element:
+        children.setdefault(etree.QName(child).localname, []).append(_read_element(child, namespace))
+    fields |= {name: items if len(items) > 1 else items[0] for name, items in children.items()}
+    text = _read_text(element)
+    if not fields:
+        return text
+    return {**fields, TEXT_KEY: text} if text else fields
+
+
+def _read_text(element: Any) -> str:
+    """The text without the indentation around it. Of a text between elements it is the whole text."""
+    if len(element):
+        is_mixed = any(text and text.strip() for text in (element.text, *(child.tail for child in element)))
+        return " ".join("".join(element.itertext()).split()) if is_mixed else ""
+    text: str = _INDENTATION.sub("", element.text or "")
+    return _INDENTATION.sub("", text[::-1])[::-1]
+
+
+def _type_name(element: Any, value: str) -> str:
+    """The value of `xsi:type` with the namespace in place of its prefix."""
+    prefix, _, name = value.strip().rpartition(":")
+    namespace = element.nsmap.get(prefix or None)
+    return value if namespace is None else f"{{{namespace}}}{name}"

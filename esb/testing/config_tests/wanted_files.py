@@ -1,0 +1,59 @@
+"""Reads the files with wanted results, `bodies = { erp = { file = "want.json" } }`.
+
+Their content becomes a part of `expect`, which is sent as JSON. So a running bus reads no file that a request names."""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, ScenarioSpec
+
+T = TypeVar("T", bound=ScenarioSpec)
+
+_CONTENT_KEY: Final = "#content of the file"
+
+
+def folder_of_test(config: Config, spec: ScenarioSpec) -> Path:
+    """The folder of the file that has the test."""
+    folder: Path = config.folder if config.source_map is None else config.source_map.folder(spec.place)
+    return folder
+
+
+def with_wanted_files(config: Config, spec: T) -> T:
+    """The test with the content of each wanted file that exists. Raises OSError."""
+    folder, expect = folder_of_test(config, spec), dict(spec.expect)
+    if "bodies" in expect:
+        expect["bodies"] = {
+            target: [_with_content(item, folder) for item in (wanted if isinstance(wanted, list) else [wanted])]
+            for target, wanted in expect["bodies"].items()
+        }
+    if isinstance(reply := expect.get("reply"), Mapping) and "body" in reply:
+        expect["reply"] = {**reply, "body": _with_content(reply["body"], folder)}
+    return replace(spec, expect=expect)
+
+
+def names_file(wanted: Any) -> bool:
+    """Whether a wanted body has the form `{ file = NAME }`, with or without `exact`."""
+    if not isinstance(wanted, Mapping) or not wanted.keys() <= {"file", "exact"}:
+        return False
+    return isinstance(wanted.get("file"), str) and isinstance(wanted.get("exact", False), bool)
+
+
+def split_content(wanted: Any) -> tuple[Any, bytes | None]:
+    """A wanted body as the test has written it, and the content of its file; None when it has no file."""
+    if not isinstance(wanted, Mapping) or _CONTENT_KEY not in wanted:
+        return wanted, None
+    return {key: value for key, value in wanted.items() if key != _CONTENT_KEY}, base64.b64decode(wanted[_CONTENT_KEY])
+
+
+def _with_content(wanted: Any, folder: Path) -> Any:
+    # Path.is_file raises for a long name, which may be the value of a field.
+    if not names_file(wanted) or not os.path.isfile(file := folder / wanted["file"]):  # noqa: PTH113
+        return wanted
+    return {**wanted, _CONTENT_KEY: base64.b64encode(file.read_bytes()).decode()}
