@@ -19,7 +19,7 @@ from esb.config.loader import load_with_problems
 from esb.config.model import ProbeSpec, Waiver
 from esb.config.sections.logins import LOGIN_KEYS
 from esb.config.toml import keys
-from esb.config.tools.reference import BLOCK, SECTIONS, describe_keys, fill_pages, read_words
+from esb.config.tools.reference import BLOCK, SECTIONS, describe_keys, fill_pages, format_default, read_words
 from esb.plugin.component import RESERVED_KEYS
 from esb.plugin.registry import load_plugins
 
@@ -255,6 +255,11 @@ def test_a_part_is_described_once_on_the_page_that_has_its_keys(part: str, pages
         index = REFERENCE / {"codec": "formats", "step": "steps"}.get(kind, "adapters") / "README.md"
         links = re.findall(rf"\[`{name}`\]\(([^)#]+)", pages[index])
         assert {(index.parent / link).resolve() for link in links} == {page}
+
+
+@pytest.mark.parametrize("value", ['"', "\r\n", "\\", ["AR", "CE"], [401]])
+def test_a_default_is_shown_as_toml_that_gives_this_value(value: object) -> None:
+    assert tomli.loads(f"key = {format_default(value).strip('`')}") == {"key": value}
 
 
 def test_the_page_of_the_commands_is_fresh() -> None:

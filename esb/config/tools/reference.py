@@ -121,7 +121,7 @@ def format_type(kind: Any) -> str:
 
 def _escape(value: Any) -> str:
     """A text as TOML writes it in double quotes: line breaks become visible."""
-    return repr(str(value))[1:-1]
+    return msgspec.json.encode(str(value)).decode()[1:-1]
 
 
 def format_default(value: Any) -> str:
@@ -138,7 +138,7 @@ def format_default(value: Any) -> str:
         case units.Duration() | units.Size() | units.Rate() | units.Percent() | str():
             return f'`"{_escape(value)}"`'
         case list() | tuple():
-            return f"`[{', '.join(str(item) for item in value)}]`" if value else ""
+            return f"`[{', '.join(format_default(item).strip('`') for item in value)}]`" if value else ""
         case dict():
             return f"`{value}`" if value else ""
         case _:
