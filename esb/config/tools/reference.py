@@ -111,7 +111,7 @@ def format_type(kind: Any) -> str:
     if origin in (tuple, list):
         return f"list of {format_type(get_args(kind)[0])}".replace("list of text", "list of texts")
     if origin is not None and isinstance(origin, type) and issubclass(origin, Mapping):
-        return f"`{{ name = ... }}` with {format_type(get_args(kind)[1])}"
+        return f"`{{ name = ... }}`, values: {format_type(get_args(kind)[1])}"
     return (
         "`{ key = value }`"
         if isinstance(kind, type) and issubclass(kind, Struct)
