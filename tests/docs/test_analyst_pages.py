@@ -53,7 +53,7 @@ def test_a_job_has_no_python_no_warning_and_no_long_expression(
 
 
 def test_each_everyday_line_gives_the_field_that_its_row_shows() -> None:
-    (sample,) = blocks(COMING_FROM_MIRTH)
+    (sample,) = (block for block in blocks(COMING_FROM_MIRTH) if block.kind == "text")
     section = COMING_FROM_MIRTH.read_text().partition("## Everyday lines")[2].partition("\n## ")[0]
     _, _, *rows = (line.split("|")[2:5] for line in section.splitlines() if line.startswith("| "))
     assert rows
