@@ -155,6 +155,8 @@ class ExpressionError(MessageError):
     """An expression failed on this message. `offset` is the position of the failure in `text`."""
 
     code = "M250"
+    items: tuple[tuple[str, int, object], ...] = ()
+    """In a map, for each `each` from the outermost: its expression, the number of the item from 1, and the item."""
 
     def __init__(
         self, message: str, *, code: str | None = None, text: str = "", offset: int = 0, place: str = ""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+import os
+from collections.abc import AsyncIterator, Coroutine
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 from msgspec import to_builtins
@@ -18,6 +19,8 @@ from esb.cli.options import config_option, headers_option, json_option, parse_he
 from esb.cli.output import CommandError, print_explanation, print_response
 from esb.cli.sent import print_steps
 from esb.cli.terminal import print_line
+from esb.cli.watching import repeat_on_save
+from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
@@ -27,7 +30,7 @@ if TYPE_CHECKING:
     from esb.admin.messages.step_view import ExplanationJson
 
 
-@click.command(epilog="Example: esb explain orders order.xml -H x-channel=edi; esb explain ID")
+@click.command(epilog="Example: esb explain orders order.xml --output erp --watch; esb explain ID")
 @click.argument("name", metavar="ROUTE|ID")
 @click.argument("sent", metavar="[BODY]", type=click.File("rb"), required=False)
 @click.option("--input", "body", type=click.File("rb"), help="The message's body, as BODY (- for standard input).")
@@ -39,17 +42,27 @@ if TYPE_CHECKING:
     help="Explain a stored message with the configuration on disk, not with the one that accepted it.",
 )
 @click.option("--steps", is_flag=True, help="Also show the body after each step, or its difference.")
+@click.option(
+    "--output",
+    metavar="TARGET",
+    help="Show only the body that this target would get. Exits with 1 if the message fails or goes elsewhere.",
+)
+@click.option("--watch", is_flag=True, help="Show the result again after each save of the configuration or of BODY.")
 @unmask_option
 @config_option
 @json_option
 def explain(
     name: str, sent: Any, body: Any, headers: tuple[str, ...], at: str | None, disk: bool, steps: bool,
-    unmask: str | None, file: Path | None, as_json: bool,
+    output: str | None, watch: bool, unmask: str | None, file: Path | None, as_json: bool,
 ) -> None:  # fmt: skip
     """Explain the route of a message: steps, cases with the value of every condition, maps, contracts and deliveries.
     The message is a file for a route, or a stored message with its ID. Nothing is stored or sent."""
     body = sent or body
+    if output and (steps or at):
+        raise click.UsageError("--output cannot be used with --steps or --at")
     if body is None:
+        if output or watch:
+            raise click.UsageError("--output and --watch need a route and a file: esb explain ROUTE FILE")
         request = {
             "id": name,
             "at": at,
@@ -57,17 +70,47 @@ def explain(
             "disk": "1" if disk else None,
             "steps": "1" if steps else None,
         }
-        try:
-            response: ExplanationJson = cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
-        except CommandError as failed:
-            if name in load_config(file)[0].routes:
-                raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
-            raise
-    else:
-        response = to_builtins(_explain_file(file, name, body, parse_headers(headers), at, steps))
+        raise SystemExit(_print_explanation(_explain_stored(file, name, request), as_json))
+    sample, parsed = Path(getattr(body, "name", "")), parse_headers(headers)
+
+    def show(data: bytes) -> int:
+        config, registry = load_config(file)
+        if output:
+            from esb.cli.send import dry_run_spec
+            from esb.cli.target_output import print_target_output
+
+            spec = dry_run_spec(config, name, parsed, sample.name)
+            return print_target_output(config, registry, spec, data, output, as_json=as_json)
+        work = _explain_body(config, registry, name, data, sample.name, parsed, at, steps)
+        return _print_explanation(_run_explanation(work), as_json)
+
+    if not watch:
+        raise SystemExit(show(body.read()))
+    if not sample.is_file():
+        raise click.UsageError("--watch needs a file, not the standard input or a pipe")
+    repeat_on_save(lambda: show(sample.read_bytes()), _find_config_file(file), sample)
+
+
+def _find_config_file(file: Path | None) -> Path:
+    try:
+        return find_config(file, os.environ)
+    except ConfigError as error:
+        raise CommandError(str(error), 2) from error
+
+
+def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]) -> ExplanationJson:
+    try:
+        return cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
+    except CommandError as failed:
+        if name in load_config(file)[0].routes:
+            raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
+        raise
+
+
+def _print_explanation(response: ExplanationJson, as_json: bool) -> int:
+    """Returns the exit code."""
     print_response(response, as_json, _print_with_steps)
-    if response["state"] == "refused":
-        raise SystemExit(1)
+    return 1 if response["state"] == "refused" else 0
 
 
 def _print_with_steps(response: ExplanationJson) -> None:
@@ -80,19 +123,17 @@ def _print_with_steps(response: ExplanationJson) -> None:
     print_steps(response)
 
 
-def _explain_file(
-    file: Path | None, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
-) -> object:
-    config, registry = load_config(file)
+def _run_explanation(work: Coroutine[Any, Any, object]) -> ExplanationJson:
     try:
-        return asyncio.run(_explain_body(config, registry, route, body, headers, at, steps))
+        return cast("ExplanationJson", to_builtins(asyncio.run(work)))
     except EsbError as error:
         raise CommandError(str(error) if isinstance(error, ConfigError) else f"{error.code} {error}", 2) from error
 
 
 async def _explain_body(
-    today: Config, registry: Registry, route: str, body: BinaryIO, headers: dict[str, str], at: str | None, steps: bool
-) -> object:
+    today: Config, registry: Registry, route: str, body: bytes, name: str, headers: dict[str, str], at: str | None,
+    steps: bool,
+) -> object:  # fmt: skip
     from esb.admin.access.redactor import Redactor
     from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock
@@ -104,7 +145,7 @@ async def _explain_body(
             raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
         clock = SystemClock()
         async with open_watched_replanner(config, registry, clock, {route}) as rerun:
-            message = example_message(route, body.read(), headers, clock.now(), Path(getattr(body, "name", "")).name)
+            message = example_message(route, body, headers, clock.now(), name)
             if steps:
                 redactor = Redactor(config).with_pasted(message.body or b"", config)
                 return await explain_steps(rerun, message, redactor)

@@ -153,6 +153,13 @@ def print_explanation(response: ExplanationJson) -> None:
     print_line(f"=> {format_outcome(response)}")
 
 
+def _describe_leaf(line: LineJson) -> tuple[str, str]:
+    """The label and the sentence for a part of a condition. "because" marks a part that has decided its case."""
+    result = f"is {line['text']}" if line["text"] in ("true", "false") else f"gives: {line['text']}"
+    values = ", ".join(f"{text} is {value}" for text, value in line["sides"])
+    return "because" if line["decided"] else "checked", f"{line['name']} {result}" + f" ({values})" * bool(values)
+
+
 def _print_line(line: LineJson) -> None:
     """Prints a line: `*` marks a true condition or an executed step, `x` the condition because of which a case was not
     true."""
@@ -160,7 +167,6 @@ def _print_line(line: LineJson) -> None:
     indent = "      " if line["kind"] in ("leaf", "finding", "map") else "  "
     failed = line["marked"] or (line["kind"] == "step" and not line["taken"])
     colour = "red" if failed else _COLOUR_OF_KIND.get(line["kind"]) if line["taken"] else None
-    sides = "  ".join(f"{text} = {value}" for text, value in line["sides"])
-    more = f"{'  decided' if line['decided'] else ''}{f'  ({sides})' if sides else ''}"
-    text = f"{line['kind']:<9}{printable(line['name'])}: {printable(line['text'] + more)}"
+    label, text = _describe_leaf(line) if line["kind"] == "leaf" else (line["kind"], f"{line['name']}: {line['text']}")
+    text = f"{label:<9}{printable(text)}"
     print_line(f"{indent}{mark} {text}", colour=colour)

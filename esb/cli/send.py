@@ -15,7 +15,7 @@ from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line, print_text
-from esb.config.model import TestSpec
+from esb.config.model import Config, TestSpec
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -82,6 +82,14 @@ def _print_accepted(response: Injected) -> None:
         print_line(f"response {response['reply']['status']}: {body.get('text', '') if body else ''}")
 
 
+def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name: str) -> TestSpec:
+    """A test that sends a file and expects nothing. Ends with 2 for an unknown route."""
+    if route not in config.routes:
+        raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
+    given = {"header": headers, "source": {"name": file_name}}
+    return TestSpec(name="dry", place=(), route=route, given=given, expect={})
+
+
 def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str]) -> DryRun:
     """The outcome of a message in a bus in memory, whose targets accept everything."""
     from esb.admin.serializers import body_json
@@ -89,10 +97,7 @@ def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, s
     from esb.testing.config_tests import dry_run_message
 
     config, registry = load_config(file)
-    if route not in config.routes:
-        raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
-    given = {"header": headers, "source": {"name": click.format_filename(body.name, shorten=True)}}
-    spec = TestSpec(name="dry", place=(), route=route, given=given, expect={})
+    spec = dry_run_spec(config, route, headers, click.format_filename(body.name, shorten=True))
     outcome = run_in_memory(dry_run_message(config, registry, spec, body.read()))
     message = None if outcome.journey is None else outcome.journey.message
     return {

@@ -126,13 +126,18 @@ def hash_files(file: Path) -> str:
     return _hash_files(file, lambda path: relative_name(path, file.parent))
 
 
-def _hash_files(file: Path, name_of: Callable[[Path], str], replaced: Mapping[Path, bytes] = {}) -> str:
-    digest = hashlib.sha256()
+def list_config_files(file: Path) -> list[Path]:
+    """The files of a configuration, with local plugins and companion files. They need not be valid, or exist."""
     plugins = plugins_folder(file)
     local = [] if plugins is None else folder_files(plugins)
     environment = current_environment()
     overlays = [overlay_path(file, environment)] if environment else []
-    for path in (file, *_included_files(file), *overlays, *companion_files(file.parent), *local):
+    return [file, *_included_files(file), *overlays, *companion_files(file.parent), *local]
+
+
+def _hash_files(file: Path, name_of: Callable[[Path], str], replaced: Mapping[Path, bytes] = {}) -> str:
+    digest = hashlib.sha256()
+    for path in list_config_files(file):
         try:
             content = replaced[path] if path in replaced else path.read_bytes()
         except OSError:

@@ -18,6 +18,7 @@ from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
 from esb.dry_run.field_findings import FieldFindings, builds_body
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
+from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
@@ -92,8 +93,7 @@ def _explain(
 ) -> Explanation:
     _is_explaining.set(True)  # the thread has a copy of the context
     config, route = replanner.config, replanner.planners[row.route].route
-    mask = Mask() if clear else build_mask(config, [*hide, *hidden_fields(route)])
-    mask = mask if clear else mask.with_values_of(row.body, row.headers, source=row.source)
+    mask = Mask() if clear else _build_mask(replanner, row, hide)
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()
     listener = FirstPartListener(writer, outputs, FieldFindings(route))
@@ -120,6 +120,38 @@ def _explain(
         config.hash,
         duplicate=route.spec.duplicate,
     )
+
+
+def _build_mask(replanner: Replanner, row: OpenMessage, hide: Iterable[str] = ()) -> Mask:
+    mask = build_mask(replanner.config, [*hide, *hidden_fields(replanner.planners[row.route].route)])
+    return mask.with_values_of(row.body, row.headers, source=row.source)
+
+
+async def find_failed_items(replanner: Replanner, row: OpenMessage) -> dict[int | None, list[ExplainLine]]:
+    """The items of lists at which a map fails, by the number of their part; None is the whole message."""
+    listener = FailedItemListener(replanner.config, _build_mask(replanner, row))
+
+    def plan() -> None:
+        _is_explaining.set(True)
+        with previewing():
+            replanner.plan(row, listener, PartOutcomes().add)
+
+    await asyncio.to_thread(plan)
+    return listener.found
+
+
+class FailedItemListener(PlanListener):
+    """Keeps the lines about failed items, for all parts of a message."""
+
+    def __init__(self, config: Config, mask: Mask) -> None:
+        self.found: dict[int | None, list[ExplainLine]] = {}
+        self._config = config
+        self._mask = mask
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        if isinstance(after, BaseException):
+            writer = ExplainWriter(self._config, with_message(self._mask, before))
+            self.found[None if before.part is None else before.part["index"]] = writer.list_items(after)
 
 
 def _made_line(result: ReplanResult, inner: ReplanResult) -> ExplainLine:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from decimal import Decimal
+from typing import Any, Final
 
 from msgspec import Struct, to_builtins
 
@@ -15,14 +16,18 @@ from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, Com
 from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
-from esb.errors import EsbError, MessageError, describe
+from esb.errors import EsbError, ExpressionError, MessageError, describe
+from esb.message.comparison import format_json
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, planned_values
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import Duration
+from esb.redaction import one_line
 
 Path = tuple[str, ...]
+
+MAX_ITEM_CHARS: Final = 300
 
 
 class ExplainLine(Struct, frozen=True):
@@ -71,11 +76,26 @@ class ExplainWriter(PlanListener):
             done = "done" if len(after) == 1 else f"{len(after)} messages"
             text = done if explain is None else self._mask.values(explain(before))
         self.lines.append(ExplainLine("step", step.name, text, not isinstance(after, BaseException)))
+        self.lines += self.list_items(after)
         if isinstance(after, MessageError) and len(after.errors) > 1:
             found = [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
             self.lines += found
         if isinstance(after, Sequence) and (step.effect.map is not None or step.members.fields_read is not None):
             self._after_map = True
+
+    def list_items(self, error: object) -> list[ExplainLine]:
+        """A line for each item of a list at which a map has failed, the outermost first."""
+        items = error.items if isinstance(error, ExpressionError) else ()
+        return [
+            ExplainLine("finding", f"item {number} of {name}", self._format_item(name, item))
+            for name, number, item in items
+        ]
+
+    def _format_item(self, written: str, item: object) -> str:
+        if self._mask.hidden_field_in(written) is not None:
+            return self._format(written, item)
+        tree = self._mask.tree(to_builtins(item, builtin_types=(Decimal,), enc_hook=str))
+        return one_line(self._mask.values(format_json(tree)), MAX_ITEM_CHARS)
 
     def insert(self, index: int, findings: Iterable[tuple[str, str]]) -> None:
         """Inserts findings about fields in front of the line with this index."""

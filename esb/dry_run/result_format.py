@@ -25,7 +25,8 @@ def find_result_format(
     for name, options in _list_candidates(config, route, target, body, declared):
         try:
             codec = open_codec(name, options)
-            format = DocumentFormat(name, codec.decode, options.get("encoding") or declared.encoding or "utf-8")
+            encoding = options.get("encoding") or declared.encoding or "utf-8"
+            format = DocumentFormat(name, codec.decode, encoding, is_json=codec.media_type == "application/json")
             read_document(body, format)
         except EsbError:
             continue

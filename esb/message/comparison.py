@@ -66,6 +66,7 @@ class DocumentFormat(Struct, frozen=True):
     name: str = ""
     decode: Callable[[bytes], Decoded] | None = None
     encoding: str = "utf-8"
+    is_json: bool = False
 
 
 def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list[Difference]:
@@ -87,9 +88,9 @@ def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list
 def read_document(body: bytes, format: DocumentFormat) -> Any:
     """The tree that is compared, also of a document that was saved in another encoding. Raises MessageError."""
     if format.decode is None:
-        return _as_text(body, format.encoding)
+        return decode_text(body, format)
     if TreeRules.of(format.name).xml:
-        return read_xml_content(_as_text(body, _declared_encoding(body) or format.encoding))
+        return read_xml_content(decode_text(body, format))
     errors = []
     for spelling in _spellings(body, format.encoding):
         try:
@@ -97,6 +98,11 @@ def read_document(body: bytes, format: DocumentFormat) -> Any:
         except MessageError as error:
             errors.append(error)
     raise errors[0]
+
+
+def decode_text(body: bytes, format: DocumentFormat) -> str:
+    """The characters of a document, without a byte order mark."""
+    return _as_text(body, _declared_encoding(body) or format.encoding)
 
 
 def compare_trees(wanted: Any, got: Any, format: str = "") -> list[Difference]:
@@ -115,12 +121,17 @@ def format_value(value: Any) -> str:
             value = value.decode()
         except UnicodeDecodeError:
             return f"{counted(len(value), 'byte')} of binary data"
-    text = msgspec.json.format(_encode_json(value), indent=0).decode()
+    text = format_json(value)
     if len(text) > MAX_SHOWN_CHARS and isinstance(value, Mapping):
         return f"an object with {counted(len(value), 'field')}"
     if len(text) > MAX_SHOWN_CHARS and isinstance(value, list):
         return f"a list of {counted(len(value), 'item')}"
     return text
+
+
+def format_json(value: Any, indent: int = 0) -> str:
+    """Any tree as JSON, with the exact digits of its numbers."""
+    return msgspec.json.format(_encode_json(value), indent=indent).decode()
 
 
 _encode_json: Final = msgspec.json.Encoder(enc_hook=str, decimal_format="number").encode

@@ -1,4 +1,4 @@
-"""Reads XML for a comparison. The tree of the codec does not do for that: it has no namespaces."""
+"""Reads XML for a comparison, and indents it. The tree of the codec does not do for that: it has no namespaces."""
 
 from __future__ import annotations
 
@@ -21,14 +21,43 @@ _INDENTATION: Final = re.compile(r"\A[ \t]*+\n[ \t\n]*+")
 def read_xml_content(text: str) -> dict[str, Any]:
     """The document as `{root: content}`. An element has `@xmlns` where its namespace is not that of its parent. Raises
     DecodeError."""
+    root = _parse(text, has_comments=False)
+    return {etree.QName(root).localname: _read_element(root, "")}
+
+
+def indent_xml(text: str) -> str:
+    """The root element with a line for each element, except within a text. Raises DecodeError."""
+    root = _parse(text, has_comments=True)
+    _indent(root, "\n")
+    return etree.tostring(root, encoding="unicode")
+
+
+def _parse(text: str, *, has_comments: bool) -> Any:
     parser = etree.XMLParser(
-        encoding="utf-8", resolve_entities=False, no_network=True, remove_comments=True, remove_pis=True
+        encoding="utf-8",
+        resolve_entities=False,
+        no_network=True,
+        remove_comments=not has_comments,
+        remove_pis=not has_comments,
     )
     try:
-        root = etree.fromstring(split_doctype(text.lstrip().encode())[1], parser)
+        return etree.fromstring(split_doctype(text.lstrip().encode())[1], parser)
     except etree.XMLSyntaxError as error:
         raise DecodeError(str(error.msg), line=error.lineno) from error
-    return {etree.QName(root).localname: _read_element(root, "")}
+
+
+def _indent(element: Any, line_start: str) -> None:
+    """`etree.indent` would also change the text of an element that has both words and elements."""
+    if len(element) and not _is_mixed(element):
+        element.text = f"{line_start}  "
+        for child in element:
+            child.tail = element.text
+            _indent(child, element.text)
+        element[-1].tail = line_start
+
+
+def _is_mixed(element: Any) -> bool:
+    return any(text and text.strip() for text in (element.text, *(child.tail for child in element)))
 
 
 def _read_element(element: Any, outer_namespace: str) -> Any:
@@ -49,8 +78,7 @@ def _read_element(element: Any, outer_namespace: str) -> Any:
 def _read_text(element: Any) -> str:
     """The text without the indentation around it. Of a text between elements it is the whole text."""
     if len(element):
-        is_mixed = any(text and text.strip() for text in (element.text, *(child.tail for child in element)))
-        return " ".join("".join(element.itertext()).split()) if is_mixed else ""
+        return " ".join("".join(element.itertext()).split()) if _is_mixed(element) else ""
     text: str = _INDENTATION.sub("", element.text or "")
     return _INDENTATION.sub("", text[::-1])[::-1]
 

@@ -287,9 +287,9 @@ def test_explain_shows_the_case_that_failed_and_those_asked_before_it(shop: str)
     wrong = "body.Order.Total is a text; write decimal(body.Order.Total)"
     assert output[-6:] == [
         "    case     closed: false",
-        '      x leaf     body.Order.Customer == "closed": false  decided  (body.Order.Customer = "A")',
+        '      x because  body.Order.Customer == "closed" is false (body.Order.Customer is "A")',
         f"  x case     big: {wrong}",
-        f'      x leaf     body.Order.Total > 100: {wrong}  decided  (body.Order.Total = "1000.50")',
+        f'      x because  body.Order.Total > 100 gives: {wrong} (body.Order.Total is "1000.50")',
         "    once: 1",
         f"=> quarantined M254 {wrong}",
     ]

@@ -43,7 +43,7 @@ def test_a_message_is_explained_by_the_configuration_that_accepted_it_also_when_
         assert f"{sent}  orders  done" in journey
         assert "  big: no, body.total > 100 is false" in journey
         running = bus.call("explain", sent).output
-        assert "x leaf     body.total > 100: false  decided  (body.total = 50)" in running
+        assert "x because  body.total > 100 is false (body.total is 50)" in running
         then = bus.json("messages", "show", sent)["accepted"]
         (tmp_path / "routes.toml").write_text(CONFIG.replace("> 100", "> 10"))
         assert "case     big: true" in bus.call("explain", sent, "--disk").output

@@ -45,13 +45,15 @@ class Snapshot(Struct, frozen=True):
 
 
 class StepOutput(Struct, frozen=True):
-    """One step. `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`."""
+    """One step. `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`.
+    `is_new`: the step builds another document, which is not compared with its input."""
 
     name: str
     before: Snapshot
     after: Snapshot | None
     count: int = 0
     failed: bool = False
+    is_new: bool = False
 
 
 class OutputCollector(PlanListener):
@@ -69,7 +71,8 @@ class OutputCollector(PlanListener):
             self.steps.append(StepOutput(step.name, _snapshot(before), None, failed=True))
         else:
             first = _snapshot(after[0]) if after else None
-            self.steps.append(StepOutput(step.name, _snapshot(before), first, len(after or ())))
+            is_new = step.effect.body in ("mapped", "tree")
+            self.steps.append(StepOutput(step.name, _snapshot(before), first, len(after or ()), is_new=is_new))
 
     def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
         if len(self.deliveries) >= MAX_OUTPUTS:
@@ -180,7 +183,7 @@ async def _describe_step(step: StepOutput, redactor: Redactor) -> StepJson:
     if before.is_tree != after.is_tree:
         return {**view, "change": "read" if after.is_tree else "written", "body": body}
     old = await _show(before, redactor)
-    if "text" in old and "text" in body and old["text"] != body["text"]:
+    if not step.is_new and "text" in old and "text" in body and old["text"] != body["text"]:
         view["lines"] = await asyncio.to_thread(mark_lines, old["text"], body["text"])
     return {**view, "change": "changed", "body": body}
 

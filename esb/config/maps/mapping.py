@@ -57,8 +57,10 @@ class Field(Struct, frozen=True):
         if self.inner is None:
             return program_in(self.program, scope).evaluate(scope)
         mapping = self.inner()
-        apply = mapping.apply_by_field if by_field else mapping.prepare()
-        return [apply(item) for item in item_scopes(self.program, scope, mapping.programs, self.by)]
+        scopes = item_scopes(self.program, scope, mapping.programs, self.by)
+        if by_field:
+            return [_apply_to_item(mapping, item, self.program) for item in scopes]
+        return list(map(mapping.prepare(), scopes))
 
     def evaluate_named(self, scope: Mapping[str, Any]) -> Any:
         """The value of a `let`. A missing field keeps its own place, so that the reader can tell which one it is."""
@@ -269,6 +271,16 @@ class MappedList:
         self._mapping.drop_attributes({self.KEY: items}, warn=warn)
 
 
+def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: Program) -> dict[str, Any]:
+    """The tree for one item or group. An error gets the item."""
+    try:
+        return mapping.apply_by_field(scope)
+    except ExpressionError as error:
+        name = f"the groups of {items.text}" if "group" in scope else items.text
+        error.items = ((name, scope["index"] + 1, scope["group" if "group" in scope else "item"]), *error.items)
+        raise
+
+
 def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Mapping[str, Any]) -> Any:
     """The result of `run`. After an error `explain` takes over, which names the field that fails."""
     try:
@@ -403,4 +415,6 @@ def _with_place(error: ExpressionError, place: str) -> ExpressionError:
     kind = MissingField if isinstance(error, MissingField) else ExpressionError
     placed = error.place.startswith("map.")
     text = str(error) if placed else f"{place}: {error}"
-    return kind(text, code=error.code, text=error.text, offset=error.offset, place=error.place if placed else place)
+    found = kind(text, code=error.code, text=error.text, offset=error.offset, place=error.place if placed else place)
+    found.items = error.items
+    return found

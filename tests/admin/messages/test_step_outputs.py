@@ -25,7 +25,7 @@ async def paste(bus: Harness, text: str) -> Any:
     return await explain_pasted(create_control_bus(bus.bus), request)
 
 
-async def test_explain_prints_the_difference_of_each_step(tmp_path: Path) -> None:
+async def test_explain_prints_the_result_of_each_step(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         uid = await send(bus)
     (tmp_path / "order.json").write_text(ORDER)
@@ -33,8 +33,7 @@ async def test_explain_prints_the_difference_of_each_step(tmp_path: Path) -> Non
         text = await command(tmp_path, "explain", *words, "--steps")
         assert [" ".join(line.split()) for line in text[text.index("after read") :].splitlines()] == [
             "after read: read", "> {", '> "id": "4711",', '> "customer": "Huber"', "> }",
-            "after map: changed", "{", '- "id": "4711",', '- "customer": "Huber"', '+ "number": "4711",',
-            '+ "who": "Huber"', "}",
+            "after map: changed", "> {", '> "number": "4711",', '> "who": "Huber"', "> }",
             "after write: written", f"> {SENT}", "for erp:", f"> {SENT}",
         ]  # fmt: skip
 

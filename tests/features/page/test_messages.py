@@ -92,7 +92,7 @@ async def test_an_order_number_leads_to_what_was_sent_in_one_step(browser: Brows
         for text in ("Received shop-0.json", "Attempt 1 failed", "stocktaking", "Delivered", "filing", "archive"):
             await expect(tab.locator("#timeline")).to_contain_text(text)
         await expect(tab.locator("#came-in")).to_contain_text('"customer": "Huber <b>& Söhne</b>"')
-        await expect(tab.locator("#steps .difference ins").first).to_contain_text('"number": "4711"')
+        await expect(tab.locator("#steps details[open]").first).to_contain_text('"number": "4711"')
         await expect(tab.locator(".sent")).to_contain_text('"number": "4711"')
         await expect(tab.locator(".answered")).to_contain_text('"id": "A-17"')
         await expect(tab.locator("#explain")).to_contain_text("body.total = 1490")
@@ -204,5 +204,5 @@ async def test_a_row_of_a_file_is_found_and_leads_to_its_file(tmp_path: Path) ->
     async with open_page_bus(tmp_path, config) as bus:
         uid = await send(bus, rows, "eil.csv")
         row, file = await bus.text("/ui/messages?q=111"), await bus.text("/ui/messages?q=eil.csv")
-    assert [text in row for text in ("<h1>order 111", f"/ui/messages/{uid}", "<ins>+ ", IBAN)] == [1, 1, 1, 0]
+    assert [text in row for text in ("<h1>order 111", f"/ui/messages/{uid}", "Body after step", IBAN)] == [1, 1, 1, 0]
     assert [text in file for text in ("<h1>eil.csv", "10 of 12 parts", "other bytes", IBAN)] == [1, 1, 0, 0]
