@@ -5,14 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from lxml import etree
-
 from esb.errors import DecodeError
 from esb.message.element_text import TEXT_KEY
 from esb.message.xml_doctype import split_doctype
 from esb.message.xml_threads import prepare_lxml
-
-prepare_lxml()
 
 _XSI: Final = "{http://www.w3.org/2001/XMLSchema-instance}"
 _INDENTATION: Final = re.compile(r"\A[ \t]*+\n[ \t\n]*+")
@@ -22,17 +18,22 @@ def read_xml_content(text: str) -> dict[str, Any]:
     """The document as `{root: content}`. An element has `@xmlns` where its namespace is not that of its parent. Raises
     DecodeError."""
     root = _parse(text, has_comments=False)
-    return {etree.QName(root).localname: _read_element(root, "")}
+    return {_split_tag(root)[1]: _read_element(root, "")}
 
 
 def indent_xml(text: str) -> str:
     """The root element with a line for each element, except within a text. Raises DecodeError."""
+    from lxml import etree
+
     root = _parse(text, has_comments=True)
     _indent(root, "\n")
     return etree.tostring(root, encoding="unicode")
 
 
 def _parse(text: str, *, has_comments: bool) -> Any:
+    from lxml import etree
+
+    prepare_lxml()
     parser = etree.XMLParser(
         encoding="utf-8",
         resolve_entities=False,
@@ -60,14 +61,20 @@ def _is_mixed(element: Any) -> bool:
     return any(text and text.strip() for text in (element.text, *(child.tail for child in element)))
 
 
+def _split_tag(element: Any) -> tuple[str, str]:
+    """The namespace and the local name."""
+    namespace, _, name = element.tag.rpartition("}")
+    return namespace[1:], name
+
+
 def _read_element(element: Any, outer_namespace: str) -> Any:
-    namespace = etree.QName(element).namespace or ""
+    namespace = _split_tag(element)[0]
     fields: dict[str, Any] = {} if namespace == outer_namespace else {"@xmlns": namespace}
     for name, value in element.attrib.items():
         fields[f"@{name.replace(_XSI, 'xsi:')}"] = _type_name(element, value) if name == f"{_XSI}type" else value
     children: dict[str, list[Any]] = {}
     for child in element:
-        children.setdefault(etree.QName(child).localname, []).append(_read_element(child, namespace))
+        children.setdefault(_split_tag(child)[1], []).append(_read_element(child, namespace))
     fields |= {name: items if len(items) > 1 else items[0] for name, items in children.items()}
     text = _read_text(element)
     if not fields:
