@@ -24,7 +24,7 @@ def init(folder: Path, as_json: bool) -> None:
     message, and a folder for adapters. The web page is switched on for this machine."""
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise CommandError(f"{folder} is not empty", 2)
-    print_response({"files": list(starter.write_project(folder, _free_port(), _machine_zone()))}, as_json, print_paths)
+    print_response({"files": list(starter.write_project(folder, _free_port(), machine_zone()))}, as_json, print_paths)
     print_line(f"next: cd {folder}; esb check; esb test; esb run &", err=True)
 
 
@@ -40,7 +40,7 @@ def _free_port() -> int:
     return 8080
 
 
-def _machine_zone() -> str:
+def machine_zone() -> str:
     """The name of this machine's time zone; UTC when it has none."""
     given = os.environ.get("TZ", "").removeprefix(":") or "/etc/localtime"
     name = (os.path.realpath(given) if given.startswith("/") else given).rpartition("zoneinfo/")[2]

@@ -23,15 +23,33 @@ from esb.config.sections.templates import format_template_route
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import ConfigError
+from esb.hooks import call_hook, esb_cli
 from esb.plugin.registry import Registry
 
 _TEMPLATE_PACKAGE = "esb_templates"
 """The installed copy of the folder examples/templates."""
 
 
+class NewCommand(click.Command):
+    """`esb new TEMPLATE`, whose first word can also be the verb of a feature, such as `map`."""
+
+    @property
+    def verbs(self) -> dict[str, click.Command]:
+        return {verb.name or "": verb for part in call_hook(esb_cli) for verb in part.verbs("new")}
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        is_template = any(word.partition("=")[0] in ("--target", "--name", "--with") for word in args)
+        if args and not is_template and (verb := self.verbs.get(args[0])):
+            return verb.make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
+        return super().make_context(info_name, args, parent, **extra)
+
+
 @click.command(
+    cls=NewCommand,
     epilog="Example: esb new; esb new csv-to-http --target erp; esb new csv-to-http --target erp --with folder=drop; "
-    "esb new route --openapi shop.yaml --operation createOrder --target erp"
+    "esb new route --openapi shop.yaml --operation createOrder --target erp",
 )
 @click.argument("template", required=False)
 @click.option("--target", help="The target of the route, for the template's parameter of this type.")
@@ -58,6 +76,7 @@ def new(
     """Add a route from a template to the configuration, with a test. Without TEMPLATE: list the templates.
 
     A template comes from the configuration or with esb. A template of esb is copied into the configuration too.
+    `esb new map` makes a route from two samples.
     """
     config, registry = load_config(file)
     if openapi is not None or operation is not None:

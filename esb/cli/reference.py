@@ -47,6 +47,7 @@ def list_commands() -> Iterator[tuple[str, click.Command]]:
             yield name, command
             if isinstance(command, click.Group):
                 yield from ((f"{name} {verb}", under) for verb, under in command.commands.items())
+            yield from ((f"{name} {verb}", under) for verb, under in getattr(command, "verbs", {}).items())
 
 
 def render_page() -> str:

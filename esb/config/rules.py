@@ -22,7 +22,7 @@ class Verdict(NamedTuple):
 
 
 class Rules(NamedTuple):
-    """The rules of one file beside the configuration."""
+    """The rules of one file beside the configuration. Rules that only warn need no file, and have "" as its name."""
 
     file_name: str
     check: Callable[[Config, float], Verdict]

@@ -25,5 +25,6 @@ FEATURES: Final = (
     "alerts",
     "report",
     "catalog",
+    "new_map",
 )
 """The order of their hooks, and so of their jobs and problems."""

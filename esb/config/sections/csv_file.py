@@ -126,7 +126,7 @@ class CsvFile:
             if form.sheet or form.range:
                 raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
             data = _to_utf8(data, form.encoding)
-            self._delimiter = form.delimiter or _find_delimiter(data[:_HEADER_BYTES], wanted)
+            self._delimiter = form.delimiter or find_delimiter(data[:_HEADER_BYTES], wanted)
             self._read(data)
 
     @property
@@ -284,7 +284,7 @@ def _to_utf8(data: bytes, encoding: str | None) -> bytes:
     return data
 
 
-def _find_delimiter(start: bytes, wanted: Collection[str]) -> str:
+def find_delimiter(start: bytes, wanted: Collection[str]) -> str:
     """The delimiter with which the header has most of the wanted columns, or else most cells. A comma comes first."""
     text = start.decode("utf-8-sig", "replace").replace("\0", "").encode()
 

@@ -1,0 +1,40 @@
+"""`esb new map`: finds the maps between two samples, and marks what the samples do not prove. Begin with
+`suggestion.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from esb.hooks import hook
+
+if TYPE_CHECKING:
+    import click
+
+    from esb.cli.cli_part import CliPart
+    from esb.config.model import Config
+    from esb.config.rules import Rules
+
+
+@hook
+def esb_check(config: Config) -> Rules | None:
+    if not any("GUESS" in text or "GAP" in text for text in config.file_texts.values()):
+        return None
+    from esb.features.new_map.marks import RULES
+
+    return RULES
+
+
+@hook
+def esb_cli() -> CliPart:
+    from esb.cli.cli_part import CliPart
+
+    return CliPart(verbs=_list_verbs)
+
+
+def _list_verbs(group: str) -> Sequence[click.Command]:
+    if group != "new":
+        return ()
+    from esb.features.new_map.commands import new_map
+
+    return (new_map,)

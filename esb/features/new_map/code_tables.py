@@ -1,0 +1,62 @@
+"""Finds the fields that may be the key of a lookup table for a value that looks like a code."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from esb.features.new_map.date_terms import find_formats
+from esb.features.new_map.outline import CodeSource
+from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.terms import Wanted
+from esb.features.new_map.values import has_value, text_of
+
+MAX_ROWS: Final = 1000
+_MAX_SOURCES: Final = 5
+_CODE: Final = re.compile(r"(?!-?\d+[.,]\d+$)[^\n]{1,40}")
+
+
+def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
+    """The fields whose value decides the wanted one in all cases, the most probable first. A single value can be a
+    constant too, so it needs a field with a similar name."""
+    if not all(_CODE.fullmatch(text_of(value)) for value in wanted.distinct) or find_formats(wanted.distinct):
+        return []
+    if wanted.name.has("amount", "price", "quantity"):
+        return []
+    columns = sorted(scope.columns, key=lambda column: -_rate(column, wanted))
+    if len(wanted.distinct) == 1 and not any(_is_named_alike(column, wanted) for column in columns[:1]):
+        return []
+    template = "decimal({})" if wanted.needs_number else "bool({})" if isinstance(wanted.distinct[0], bool) else "{}"
+    template = template if len(wanted.filled) == len(wanted.values) else f"optional({template})"
+    found = []
+    for column in columns:
+        if not column.doubt and (rows := _find_rows(column, wanted)):
+            found.append(CodeSource(column.expression, rows, template))
+            if len(found) == _MAX_SOURCES:
+                break
+    return found
+
+
+def _is_named_alike(column: Column, wanted: Wanted) -> bool:
+    common = (wanted.name.own & column.name.near) | (wanted.name.near & column.name.own)
+    return bool(common - {"type", "id", "code", "event"})
+
+
+def _rate(column: Column, wanted: Wanted) -> float:
+    texts = [text_of(column.values[case]) for case in wanted.probes]
+    results = [text_of(value) for value in wanted.distinct]
+    same_start = sum(text[:1].lower() == result[:1].lower() for text, result in zip(texts, results, strict=True))
+    is_code = column.name.has("code", "type", "status", "id", "qualifier") or all(len(text) <= 3 for text in texts)
+    is_other = column.name.has("amount", "price", "quantity", "date", "position", "note")
+    likeness = wanted.name.likeness(column.name)
+    return 3 * likeness + same_start / len(texts) + is_code / 2 - 2 * is_other - column.cost / 2
+
+
+def _find_rows(column: Column, wanted: Wanted) -> list[tuple[str, str]]:
+    """The wanted value for each value of a column; none if a value has two, or is no code."""
+    rows: dict[str, str] = {}
+    for case in wanted.filled:
+        key, result = text_of(column.values[case]).strip(), text_of(wanted.values[case])
+        if not has_value(key) or not _CODE.fullmatch(key) or rows.setdefault(key, result) != result:
+            return []
+    return list(rows.items()) if len(rows) <= MAX_ROWS else []

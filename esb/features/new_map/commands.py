@@ -1,0 +1,133 @@
+"""`esb new map`: adds a route with the maps between two samples, and its test, to a project."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from msgspec import to_builtins
+
+from esb.cli.config_files import load_config
+from esb.cli.init import machine_zone
+from esb.cli.options import config_option, json_option
+from esb.cli.output import CommandError, format_next, print_response
+from esb.cli.terminal import print_line
+from esb.config.durable_write import write_whole
+from esb.config.loader import load
+from esb.config.model import Config
+from esb.config.toml.structs import NAME_PATTERN
+from esb.errors import ConfigError, counted
+from esb.features.new_map.marks import Mark, read_marks
+from esb.features.new_map.project import NEW_PROJECT, list_files
+from esb.features.new_map.samples import MAX_SAMPLE_BYTES, Sample, UnusableSample, detect_format
+from esb.message.config_format import LATEST_FORMAT
+from esb.plugin.registry import Registry, load_plugins
+from esb.redaction import printable
+
+_SHOWN_MARKS: Final = 12
+_SAMPLE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+@click.command(
+    "map",
+    epilog="Example: esb new map orders --from order.xml --to want.json; "
+    "esb new map orders --from a.xml --to a.csv --from b.xml --to b.csv",
+)
+@click.argument("name")
+@click.option(
+    "--from", "sources", type=_SAMPLE, multiple=True, required=True,
+    help="A document as the sender has it: XML, JSON, CSV, xlsx or HL7.",
+)  # fmt: skip
+@click.option(
+    "--to", "results", type=_SAMPLE, multiple=True, required=True,
+    help="The same document as the receiver wants it. Repeat both options for more pairs, which settle guesses.",
+)  # fmt: skip
+@config_option
+@json_option
+def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: Path | None, as_json: bool) -> None:
+    """Add a route with the maps that turn one sample into the other, and a test. In a folder without routes.toml it
+    begins a project.
+
+    What the samples do not prove is marked GUESS, and what has no rule GAP. `esb check` lists these marks."""
+    if len(sources) != len(results):
+        raise click.UsageError("each --from needs its --to")
+    if not NAME_PATTERN.fullmatch(name):
+        raise click.UsageError(f'"{printable(name)}" cannot be a name; names are a-z 0-9 _ -, at most 48')
+    from esb.features.new_map.suggestion import suggest_maps
+
+    config, registry = _open_project(file, name)
+    pairs = [(_read_sample(one), _read_sample(other)) for one, other in zip(sources, results, strict=True)]
+    try:
+        taken = {*config.maps, *config.lookups, *(path.stem for path in config.folder.glob("lookups/*"))}
+        suggestion = suggest_maps(name, pairs, registry, time_zone=config.bus.time_zone, taken=taken)
+    except UnusableSample as error:
+        raise CommandError(f"{printable(str(error))}\nnothing was written", 2) from error
+    files = list_files(config, name, pairs, suggestion)
+    _write_files(config, registry, files)
+    old_lines = config.file_texts[config.file.name].rstrip().count("\n") + 1
+    marks = [mark for mark in read_marks(files[config.file].decode()) if mark.line > old_lines]
+    response = {
+        "file": str(config.file), "route": name, "files": list(map(str, files)), "fields": suggestion.field_count,
+        "marks": to_builtins(marks), "lookups": to_builtins(suggestion.lookups),
+    }  # fmt: skip
+    print_response(response, as_json, lambda _: _print_summary(response, marks))
+    first = "settle the marks in the file (esb check lists them), then " if marks else ""
+    print_line(format_next(f"{first}esb test; esb run takes the files in in/{name}"), err=True)
+
+
+def _open_project(file: Path | None, name: str) -> tuple[Config, Registry]:
+    """The configuration that gets the route; that of a new project if none is named and the folder has none."""
+    if file is None and not any(map(os.environ.get, ("ESB_CONFIG", "ESB_TABLE"))) and not Path("routes.toml").exists():
+        registry, text = load_plugins(), NEW_PROJECT.format(time_zone=machine_zone())
+        return load(Path("routes.toml"), registry, text_overrides={"routes.toml": text}), registry
+    config, registry = load_config(file)
+    if config.format < LATEST_FORMAT:
+        advice = "move it to format 2 (esb docs format-2), or run this command in an empty folder"
+        raise CommandError(f"{config.file} has esb = 1, and the maps need esb = 2: {advice}; nothing was written", 2)
+    if name in config.routes:
+        raise CommandError(f'route "{name}" already exists: choose another name; nothing was written', 2)
+    return config, registry
+
+
+def _read_sample(path: Path) -> Sample:
+    try:
+        with path.open("rb") as stream:
+            content = stream.read(MAX_SAMPLE_BYTES + 1)
+    except OSError as error:
+        raise CommandError(f"{path} cannot be read: {error.strerror}", 2) from error
+    return Sample(content, detect_format(path.name, content), click.format_filename(path.name))
+
+
+def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes]) -> None:
+    """Writes the configuration last, and only if it is valid. Otherwise the new files are removed again."""
+    others = [path for path in files if path != config.file]
+    texts = {**config.file_texts, config.file.name: files[config.file].decode()}
+    try:
+        for path in others:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            write_whole(path, files[path])
+        load(config.file, registry, text_overrides=texts)
+        write_whole(config.file.resolve(), files[config.file])
+    except (ConfigError, OSError) as error:
+        for path in others:
+            with suppress(OSError):
+                path.unlink()
+                path.parent.rmdir()
+        raise CommandError(f"{error}\nnothing was written", 2) from error
+
+
+def _print_summary(response: Mapping[str, Any], marks: Sequence[Mark]) -> None:
+    kinds = Counter(mark.kind for mark in marks)
+    state = f"{kinds['GUESS']} GUESS and {kinds['GAP']} GAP" if marks else "all proven by the samples"
+    print_line(f"{response['file']}: route {response['route']} with {counted(response['fields'], 'field')}, {state}")
+    for mark in marks[:_SHOWN_MARKS]:
+        print_line(f"  line {mark.line}: {mark.comment.removeprefix('# ')}")
+    if len(marks) > _SHOWN_MARKS:
+        print_line(f"  and {len(marks) - _SHOWN_MARKS} more")
+    for offer in response["lookups"]:
+        print_line(printable(f"offered: lookups/{offer['file']} for {offer['path']}, by {offer['keys'][0]['source']}"))

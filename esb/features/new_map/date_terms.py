@@ -1,0 +1,237 @@
+"""Candidates for days and times. The bus's own functions read and write them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta, tzinfo
+from functools import lru_cache, partial
+from itertools import product
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.expressions.date_functions import DateFunctions
+from esb.features.new_map.expression import compose, literal
+from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.terms import Term, Wanted, fit
+from esb.features.new_map.values import ABSENT, text_of
+from esb.message.config_format import LATEST_FORMAT, ConfigFormat
+from esb.message.dates.date_format import parse_format
+from esb.message.dates.names import LANGUAGES
+from esb.message.dates.reading import read_date
+
+_DAYS: Final = (
+    "%Y-%m-%d", "%Y%m%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y", "%Y/%m/%d", "%Y.%m.%d", "%d%m%Y",
+    "%m%d%Y", "%d.%m.%y", "%d/%m/%y", "%m/%d/%y", "%y%m%d", "%d%m%y", "%m%d%y", "%d-%m-%y", "%y-%m-%d",
+    "%d %b %Y", "%d. %B %Y", "%B %d, %Y", "%d %B %Y", "%d. %b %Y", "%b %d, %Y", "%d-%b-%Y", "%d-%b-%y", "%d/%b/%Y",
+    "%d%b%Y", "%a, %d %b %Y", "%A, %d %B %Y", "%A, %B %d, %Y",
+)  # fmt: skip
+_TIMES: Final = ("%H:%M:%S", "%H:%M", "%H%M%S", "%H%M", "%H:%M:%S.%3f", "%H:%M:%S.%f", "%I:%M %p", "%I:%M:%S %p")
+_OFFSETS: Final = ("", "Z", "%:z", "%z", " %z", " UTC", " GMT")
+_PARTS: Final = ("%Y-%m", "%m/%Y", "%m.%Y", "%Y%m", "%Y/%m", "%B %Y", "%G-W%V", "%Y", *_TIMES)
+_OTHER_ZONES: Final = ("America/New_York", "America/Chicago", "America/Los_Angeles", "Europe/London", "Europe/Berlin")
+_DATE_LIKE: Final = re.compile(r"(?=(.*\d){3})[\w ,./:+-]{4,45}")
+_ISO: Final = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?)?")
+_CLOCK: Final = re.compile(r"\d\d:?\d\d(:?\d\d)?")
+_YEARS: Final = range(1890, 2200)
+_MAX_SHIFT_DAYS: Final = 120
+
+Format = tuple[str, str]
+"""A date format and its language."""
+
+
+def _reads(text: str, form: Format) -> bool:
+    try:
+        year = read_date(text, parse_format(form[0]), UTC, LANGUAGES[form[1]]).moment.year
+    except ValueError:
+        return False
+    return year in _YEARS or year == 9999
+
+
+@lru_cache(5000)
+def _formats_of(text: str) -> tuple[Format, ...]:
+    """The formats that read a text as a day, or as a day with a time."""
+    if not _DATE_LIKE.fullmatch(text) or len(text) < 6:
+        return ()
+    found: list[Format] = []
+    languages = ["en", *sorted(LANGUAGES.keys() - {"en"})] if re.search(r"[^\W\d]{3}", text) else ["en"]
+    ends = [at for at in range(6, len(text) + 1) if at in (6, 8, len(text)) or text[at] in " T,"]
+    for day, end in product(_DAYS, ends):
+        spoken = languages if "%b" in day.lower() else ["en"]
+        if language := next((name for name in spoken if _reads(text[:end], (day, name))), ""):
+            between = re.split(r"\d", text[end:])[0]
+            times = [between + time + offset for time, offset in product(_TIMES, _OFFSETS)] if text[end:] else [""]
+            found += [(day + time, language) for time in times if "%" not in between]
+    return tuple(form for form in found if _reads(text, form))
+
+
+def find_formats(values: Sequence[Any]) -> list[Format]:
+    """The formats that read all values."""
+    texts = [text_of(value) for value in values]
+    return [form for form in _formats_of(texts[0]) if all(_reads(text, form) for text in texts[1:])] if texts else []
+
+
+class DateTerms:
+    """The days and times of a scope, for a bus in one time zone."""
+
+    def __init__(self, scope: Scope, zone: tzinfo) -> None:
+        self._scope = scope
+        self._zone = zone
+        self._functions = DateFunctions(zone, ConfigFormat(LATEST_FORMAT))
+        single = [term for column in scope.columns for term in self._read(column)]
+        self.readings: Final = [*single, *self._read_with_clock(single)]
+
+    def _read(self, column: Column) -> Iterator[Term]:
+        """Terms that give the day or the time of a column."""
+        values, copy = self._scope.probe(column), Term.of(column)
+        texts = [text_of(value) for value in values]
+        if texts and all(_ISO.fullmatch(text) for text in texts):
+            yield replace(copy, compute=self._read_iso, is_copy=False)
+            if all(len(text) > 10 and not re.search(r"(Z|[+-]\d\d:\d\d)$", text) for text in texts):
+                yield copy.then('timestamp({}, "UTC")', lambda text: self._functions.timestamp(text, "UTC"), cost=1.5)
+            return
+        for digits, template, unit in ((10, "timestamp({})", 1), (13, "fromMillis({})", 1000)):
+            if texts and all(text.isdigit() and len(text) == digits and text[0] in "12" for text in texts):
+                yield copy.then(template, partial(_from_epoch, unit=unit, zone=self._zone), cost=0.5)
+        copy = copy if all(isinstance(value, str) for value in values) else copy.then("string({})", text_of)
+        for at, form in enumerate(_without_same_meaning(find_formats(values))):
+            yield self._parse(copy, form, cost=at / 100)
+            if parse_format(form[0]).has_time and not re.search(r"z|Z|UTC|GMT", form[0]):
+                yield self._parse(copy, form, "UTC", cost=1.5)
+
+    def _read_iso(self, text: str) -> date:
+        return date.fromisoformat(text) if len(text) == 10 else self._functions.timestamp(text)
+
+    def _parse(self, text: Term, form: Format, *zone: str, cost: float) -> Term:
+        options = [*zone, *([form[1]] if form[1] != "en" else [])]
+        read = lru_cache(5000)(lambda value: self._functions.parse_date(value, form[0], *options))
+        return text.then("date({}, {})", read, ", ".join(map(literal, [form[0], *options])), cost=0.1 + cost)
+
+    def _read_with_clock(self, readings: Sequence[Term]) -> Iterator[Term]:
+        """A day and a time of day from two fields."""
+        probe = self._scope.probe
+        clocks = [
+            column
+            for column in self._scope.columns
+            if (values := probe(column)) and all(_is_clock(value, column) for value in values)
+        ]
+        days = dict.fromkeys(term.sources[0] for term in readings)
+        for day, clock in product(list(days)[:10], clocks[:10]):
+            joined = Term(
+                expression=compose('{} + " " + {}', day.expression, clock.expression), sources=(day, clock),
+                compute=lambda one, other: f"{one} {other}", keeps_missing=False,
+            )  # fmt: skip
+            texts = [text for case in self._scope.probes if (text := joined.result(case)) is not ABSENT]
+            yield from (self._parse(joined, form, cost=0.5) for form in _without_same_meaning(find_formats(texts)))
+
+    def list_terms(self, wanted: Wanted) -> Iterator[Term]:
+        """The readings that give the wanted values in some format."""
+        formats = _find_wanted_formats(wanted) if self.readings else []
+        for reading in self.readings if formats else ():
+            found = next(filter(None, (fit(term, wanted) for term in self._write_all(reading, formats, wanted))), None)
+            if found is not None:
+                yield found
+
+    def _write_all(self, reading: Term, formats: Sequence[Format], wanted: Wanted) -> Iterator[Term]:
+        moment = next((found for case in wanted.probes if isinstance(found := reading.result(case), date)), None)
+        has_time = isinstance(moment, datetime)
+        for form in formats if moment else ():
+            if form[0] in ("%s", "millis"):
+                yield from _write_epoch(reading, form[0], wanted) if has_time else ()
+                continue
+            if not has_time and form[0] in _TIMES:
+                continue
+            term = self._write(reading, form, wanted, is_day=not has_time)
+            rivals = [self._write(reading, form, wanted, zone) for zone in ("UTC", *_OTHER_ZONES) if has_time]
+            yield term.doubted(self._doubt_zone(reading, rivals[0], wanted) if has_time else "")
+            yield from rivals[:1]
+            yield from (rival.doubted("the time zone is not in the samples") for rival in rivals[1:])
+            if has_time and len(reading.sources) == 1 and _ISO.fullmatch(text_of(_first(reading, wanted))):
+                as_written = Term.of(reading.sources[0]).then("left({}, 19)", lambda text: self._read_iso(text[:19]))
+                yield self._write(as_written, form, wanted)
+
+    def _write(self, reading: Term, form: Format, wanted: Wanted, *zone: str, is_day: bool = False) -> Term:
+        options = [*zone, *([form[1]] if form[1] != "en" else [])]
+        write = lru_cache(5000)(lambda moment: self._functions.format_date(moment, form[0], *options))
+        term = reading.then("formatDate({}, {})", write, ", ".join(map(literal, [form[0], *options])))
+        if form[0] == "%Y-%m-%d" and is_day and wanted.side.format != "hl7":
+            term = replace(term, expression=reading.expression)
+        term = replace(term, needs=6 if form[0] in _PARTS else 3)
+        return term.then("int({})", int) if wanted.needs_number else term
+
+    def _doubt_zone(self, reading: Term, in_utc: Term, wanted: Wanted) -> str:
+        """A time of another zone can fall on two days. A sample near midnight shows which one is wanted."""
+        text = text_of(_first(reading, wanted))
+        offset = re.search(r"(?<=\d{4})[+-]\d\d:?\d\d$|(?<=:\d\d)[+-]\d\d:?\d\d$|Z$", text)
+        if offset is None and not reading.cost >= 0.5:
+            return ""
+        moment = reading.result(wanted.probes[0])
+        own = f"{moment.astimezone(self._zone):%z}" if isinstance(moment, datetime) else ""
+        is_local = offset is not None and offset[0].replace(":", "").replace("Z", "+0000") == own
+        if is_local or len(reading.sources) > 1 or str(self._zone) == "UTC" or fit(in_utc, wanted) is None:
+            return ""
+        return "" if "Z" in text_of(wanted.distinct[0]) else f"the day is taken in {self._zone}, and UTC fits too"
+
+    def list_pieces(self, wanted: Wanted) -> Iterator[Term]:
+        """Days and years as parts of a text."""
+        for reading, form in product(self.readings[:40], (*_DAYS[:5], "%Y%m", "%Y-%m", "%y%m%d", "%Y")):
+            term = self._write(reading, (form, "en"), wanted)
+            if (text := term.result(wanted.probes[0])) and text_of(text) in wanted.distinct[0]:
+                yield replace(term, cost=term.cost + 0.5)
+
+    def list_shifts(self, wanted: Wanted) -> Iterator[Term]:
+        """A day that is some days after another one."""
+        forms = [form for form in find_formats(wanted.distinct) if not parse_format(form[0]).has_time]
+        for form, reading in product(forms[:2], self.readings):
+            start = reading.result(wanted.probes[0])
+            with suppress(ValueError):
+                end = read_date(text_of(wanted.distinct[0]), parse_format(form[0]), UTC, LANGUAGES[form[1]]).moment
+                if type(start) is date and 0 < (days := (end.date() - start).days) <= _MAX_SHIFT_DAYS:
+                    shifted = reading.then(f"addDays({{}}, {days})", partial(_add_days, days), cost=3 + days / 100)
+                    doubt = "" if len(wanted.distinct) > 2 else f"the {days} days are not in the samples"
+                    yield self._write(shifted, form, wanted, is_day=True).doubted(doubt)
+
+
+def _first(reading: Term, wanted: Wanted) -> Any:
+    return reading.sources[0].values[wanted.probes[0]]
+
+
+def _is_clock(value: Any, column: Column) -> bool:
+    is_named = column.name.has("time", "zeit", "uzeit", "uhrzeit")
+    return isinstance(value, str) and _CLOCK.fullmatch(value) is not None and (":" in value or is_named)
+
+
+def _add_days(days: int, day: date) -> date:
+    return day + timedelta(days)
+
+
+def _from_epoch(value: Any, unit: int, zone: tzinfo) -> datetime:
+    return (datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=int(value) * 1000 // unit)).astimezone(zone)
+
+
+def _write_epoch(reading: Term, form: str, wanted: Wanted) -> Iterator[Term]:
+    template, unit = ("int(timestamp({}))", 1) if form == "%s" else ("toMillis({})", 1000)
+    term = reading.then(template, lambda moment: round(moment.timestamp() * 1000) * unit // 1000)
+    yield term.then("string({})", str) if wanted.needs_text else term
+
+
+def _without_same_meaning(formats: Sequence[Format]) -> list[Format]:
+    """One of the formats that differ only in directives which read the same. An offset is read wherever it can be."""
+    meanings: dict[str, Format] = {}
+    for form in sorted(formats, key=lambda form: "z" not in form[0]):
+        meanings.setdefault(re.sub(r"%:?z|Z", "", form[0]).replace("%3f", "%f").replace("%b", "%B"), form)
+    return list(meanings.values())
+
+
+def _find_wanted_formats(wanted: Wanted) -> list[Format]:
+    """The formats that may have written the values, those with leading zeros first."""
+    text = text_of(wanted.distinct[0])
+    whole = find_formats(wanted.distinct)
+    short = [(re.sub(r"%([dmI])", r"%-\1", form), language) for form, language in whole if not text.isdigit()]
+    hours = [(form.replace("%I", "%-I"), language) for form, language in whole if "%I" in form]
+    named = [(form.replace("%d", "%-d"), language) for form, language in whole if "%b" in form.lower()]
+    parts = [(form, "en") for form in _PARTS if _DATE_LIKE.fullmatch(text) and len(text) <= 15]
+    epoch = [({10: "%s", 13: "millis"}[len(text)], "en")] if text.isdigit() and len(text) in (10, 13) else []
+    return list(dict.fromkeys([*(named if not text.startswith("0") else []), *whole, *short, *hours, *parts, *epoch]))

@@ -1,0 +1,160 @@
+"""Expressions whose paths are kept apart from their other text, so that a map can give a name to a repeated path."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+from decimal import Decimal
+from itertools import chain, count
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+from esb.features.new_map.values import text_of
+
+_PLAIN_NAME: Final = re.compile(r"(?!(in|true|false|null)$)[A-Za-z_][A-Za-z0-9_]*")
+_RESERVED: Final = frozenset(
+    [
+        "as",
+        "body",
+        "bool",
+        "break",
+        "bytes",
+        "caller",
+        "cel",
+        "const",
+        "continue",
+        "double",
+        "dyn",
+        "else",
+        "env",
+        "false",
+        "for",
+        "function",
+        "group",
+        "header",
+        "i",
+        "if",
+        "import",
+        "in",
+        "index",
+        "int",
+        "item",
+        "let",
+        "list",
+        "lists",
+        "local",
+        "loop",
+        "map",
+        "math",
+        "message",
+        "namespace",
+        "namespaces",
+        "now",
+        "null",
+        "optional",
+        "outer",
+        "package",
+        "parent",
+        "part",
+        "raw",
+        "regex",
+        "reply",
+        "return",
+        "route",
+        "sets",
+        "source",
+        "state",
+        "status",
+        "string",
+        "strings",
+        "target",
+        "today",
+        "true",
+        "type",
+        "uint",
+        "var",
+        "void",
+        "while",
+        "x",
+    ]
+)
+"""Words of CEL, and the variables of esb."""
+
+Variable = Literal["body", "item", "group", "index", "made"]
+
+
+class Ref(Struct, frozen=True):
+    """A path. `depth` counts the lists around the map whose variable it begins with. `steps` are written out, such
+    as `.Party` and `[@role=BY]`. The variable `made` is the list that the map makes at the wanted path `made`."""
+
+    variable: Variable
+    depth: int = 0
+    steps: tuple[str, ...] = ()
+    made: tuple[str, ...] = ()
+
+    def with_steps(self, *steps: str) -> Ref:
+        return Ref(self.variable, self.depth, (*self.steps, *steps), self.made)
+
+
+Expression = tuple[str | Ref, ...]
+
+
+def compose(template: str, *arguments: Expression | Ref | str) -> Expression:
+    """The template with an argument in the place of each `{}`. Texts of samples belong into the arguments."""
+    first, *others = template.split("{}")
+    parts: list[str | Ref] = [first]
+    for argument, after in zip(arguments, others, strict=True):
+        parts += [*(argument if isinstance(argument, tuple) else (argument,)), after]
+    return tuple(part for part in parts if part != "")
+
+
+def join(separator: str, expressions: list[Expression]) -> Expression:
+    return compose(separator.join(["{}"] * len(expressions)), *expressions)
+
+
+def literal(value: Any) -> str:
+    """A single value in CEL."""
+    if isinstance(value, str):
+        return json.dumps(value, ensure_ascii=not value.isprintable())
+    if isinstance(value, Decimal) or (type(value) is int and abs(value) >= 2**63):
+        return f'decimal("{text_of(value)}")'
+    return "null" if value is None else text_of(value)
+
+
+def field_step(key: str, form: str) -> str:
+    """The step to a field: `.name` or `["@id"]`."""
+    return f".{key}" if _PLAIN_NAME.fullmatch(key) or (form == "hl7" and key.isdigit()) else f"[{literal(key)}]"
+
+
+def spell(expression: Expression) -> str:
+    """An expression with its plain paths, for the reason of a mark."""
+    return "".join(part if isinstance(part, str) else _spell_path(part) for part in expression)
+
+
+def _spell_path(ref: Ref) -> str:
+    return (ref.made[-1] if ref.made else ref.variable) + "".join(ref.steps)
+
+
+def with_variables(expression: Expression, depth: int, item: str, index: str = "index") -> Expression:
+    """The expression with variables of a loop in the place of the item and the index of one depth."""
+    names = {"item": item, "index": index}
+    return tuple(
+        names[part.variable] + "".join(part.steps)
+        if isinstance(part, Ref) and part.depth == depth and part.variable in names
+        else part
+        for part in expression
+    )
+
+
+def refs_of(expression: Expression) -> list[Ref]:
+    return [part for part in expression if isinstance(part, Ref)]
+
+
+def free_name(wish: str, taken: Collection[str]) -> str:
+    """A name for a variable that is like the wish, and neither taken nor a word of the language."""
+    words = re.findall(r"[A-Z]+[0-9]*(?![a-z])|[A-Z]?[a-z]+[0-9]*", wish.rpartition(":")[2]) or ["value"]
+    name = (words[0].lower() + "".join(word.title() for word in words[1:]))[:24]
+    name = {"header": "head", "item": "line"}.get(name, f"the{name.title()}") if name in _RESERVED else name
+    return next(one for one in chain([name], (f"{name}{number}" for number in count(2))) if one not in taken)

@@ -1,0 +1,251 @@
+"""Chooses the rule of one field among the candidates that fit, and says what the samples leave open."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import tzinfo
+from functools import cached_property
+from itertools import chain, islice
+from typing import Final
+
+from esb.features.new_map import number_terms as numbers
+from esb.features.new_map import text_terms as texts
+from esb.features.new_map.code_tables import find_code_sources
+from esb.features.new_map.date_terms import DateTerms
+from esb.features.new_map.expression import compose, literal, spell
+from esb.features.new_map.names import OFTEN_MISSING
+from esb.features.new_map.outline import Gap, Rule
+from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.terms import Term, Wanted, fit, with_default
+from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of, show, text_of
+
+_MAX_RELATED: Final = 60
+_DOUBT_COST: Final = 1.5
+_NAME_WEIGHT: Final = 1.5
+_MONEY: Final = ("amount", "price")
+
+
+class FieldChooser:
+    """Finds the rules of the fields of one map. `index` is the position of the item, if the map has one."""
+
+    def __init__(self, scope: Scope, zone: tzinfo, index: Column | None, made: Sequence[Column]) -> None:
+        self._scope = scope
+        self._zone = zone
+        self._index = index
+        self._totals: Final = [*numbers.list_totals(scope), *made]
+
+    @cached_property
+    def _dates(self) -> DateTerms:
+        return DateTerms(self._scope, self._zone)
+
+    @cached_property
+    def _operands(self) -> list[Term]:
+        fields = numbers.list_operands(self._scope, [column for column in self._scope.columns if not column.doubt])
+        return [*fields, *numbers.list_operands(self._scope, [one for one in self._totals if not one.doubt], 6)]
+
+    def choose(self, wanted: Wanted) -> Rule | Gap:
+        """The simplest rule that fits. Further kinds of rules are only tried while the rule has a doubt."""
+        if not wanted.filled:
+            return self._choose_blank(wanted)
+        shape, related = numbers.NumberShape(wanted), self._find_related(wanted)
+        fitting = _fit_all(self._list_simple(wanted, shape, related), wanted)
+        fitting += self._dates.list_terms(wanted)
+        if not fitting or self._find_doubt(fitting, wanted) or self._neutral_operand(fitting, wanted):
+            further = _fit_all(self._list_further(wanted, shape, related), wanted)
+            fitting += [term for term in further if not fitting or wanted.evidence >= term.needs]
+        fitting = [term for term in fitting if _is_plausible(term, wanted)]
+        if not fitting:
+            return self._choose_constant(wanted)
+        best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
+        if not best.is_guarded and self._may_be_missing(best, wanted):
+            best = with_default(best, ABSENT)
+        return Rule(best.expression, doubt, is_optional=best.is_guarded)
+
+    def _find_related(self, wanted: Wanted) -> list[Column]:
+        """The columns that share a word or the digits with a wanted value, or are a part of one."""
+        probes = [(case, text_of(wanted.values[case]).casefold()) for case in wanted.probes[:3]]
+
+        def is_related(column: Column) -> bool:
+            for case, text in probes:
+                own = text_of(column.values[case]).casefold()
+                if own and (own in text or text in own or not loose_keys(own).isdisjoint(loose_keys(text))):
+                    return True
+            return False
+
+        def distance(column: Column) -> float:
+            is_equal = text_of(column.values[probes[0][0]]).casefold() == probes[0][1]
+            return column.cost - 2 * is_equal - wanted.name.likeness(column.name)
+
+        return sorted(filter(is_related, self._scope.columns), key=distance)[:_MAX_RELATED]
+
+    def _list_simple(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
+        for column in related:
+            yield from texts.list_copies(column, wanted, self._scope)
+        rounded = (
+            [term.sources[0] for term in self._operands if not term.sources[0].is_derived] if shape.numbers else []
+        )
+        for column in dict.fromkeys([*related, *rounded, *self._totals]) if shape.numbers else ():
+            yield from numbers.list_conversions(column, wanted, shape, self._scope)
+        if self._index is not None:
+            yield from numbers.list_positions(wanted, shape, self._scope, self._index)
+        for column in self._scope.columns if texts.find_truths(wanted.distinct) else ():
+            yield from texts.list_truths(column, wanted, self._scope)
+
+    def _list_further(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
+        yield from texts.list_alternatives(related, wanted)
+        yield from numbers.list_calculations(wanted, shape, self._scope, self._operands)
+        yield from self._dates.list_shifts(wanted)
+        for column in related:
+            yield from texts.list_parts(column, wanted)
+        for column in self._scope.columns if texts.find_truths(wanted.distinct) else ():
+            yield from texts.list_conditions(column, wanted, self._scope)
+        if isinstance(text := wanted.distinct[0], str):
+            yield from texts.list_joined_lists(self._scope, wanted)
+            pieces = [piece for column in related for piece in texts.list_pieces(column, text)]
+            pieces += self._dates.list_pieces(wanted)
+            if self._index is not None:
+                pieces += texts.list_position_pieces(self._index, text)
+            yield from texts.list_joins(pieces, wanted)
+
+    def _find_doubt(self, fitting: Sequence[Term], wanted: Wanted) -> str:
+        """Why the best of these terms is not proven; "" if it is."""
+        best, *others = _rank(fitting, wanted)
+        rival = next((other for other in others if _is_rival(other, best, wanted)), None)
+        if rival is not None:
+            return f"{spell(rival.expression)} fits the samples too"
+        if best.any_doubt:
+            return best.any_doubt
+        if len(best.sources) > 1 or not best.is_copy:
+            for column in best.sources:
+                if twin := self._find_twin(column, best, wanted):
+                    return f"{twin.text} has the same value as {column.text}"
+        if wanted.evidence < best.needs - (0 if not _resembles(best, wanted) else 3 if best.needs <= 3 else 2):
+            return f"{show(wanted.distinct[0])} can be equal by chance"
+        return self._neutral_operand([best], wanted)
+
+    def _find_twin(self, column: Column, best: Term, wanted: Wanted) -> Column | None:
+        """Another column that could stand in the place of one operand."""
+        for other in self._scope.columns if not column.is_derived else ():
+            is_equal = other not in best.sources and all(
+                other.values[case] == column.values[case] for case in chain(wanted.probes, self._scope.probes)
+            )
+            if is_equal and _is_rival(Term.of(other), Term.of(column), wanted):
+                return other
+        return None
+
+    def _neutral_operand(self, fitting: Sequence[Term], wanted: Wanted) -> str:
+        """A quantity of 1 or a charge of 0 hides a calculation."""
+        best = _rank(fitting, wanted)[0]
+        if not wanted.name.has(*_MONEY) or any(number_of(value) is None for value in _plain(wanted)):
+            return ""
+        if len(best.sources) == 1 and not best.sources[0].is_derived and _has_same_name(best.sources[0], wanted):
+            return ""
+        for operand in self._operands:
+            column = operand.sources[0]
+            neutral = 1 if column.name.has("quantity") else 0 if column.name.has("discount", "charge", "ship") else None
+            is_near = column not in best.sources and not column.is_derived and neutral is not None
+            if is_near and all(operand.result(case) in (neutral, ABSENT) for case in wanted.filled):
+                return f"{column.text} is {neutral} in the samples, so a calculation with it fits too"
+        return ""
+
+    def _may_be_missing(self, term: Term, wanted: Wanted) -> bool:
+        """Whether senders usually leave such a field out. A table has all its cells."""
+        names = term.sources[0].name.own | wanted.name.own
+        is_field = len(term.sources) == 1 and not term.sources[0].is_derived and term.keeps_missing
+        return is_field and not (term.is_copy and self._scope.source.has_rows) and not names.isdisjoint(OFTEN_MISSING)
+
+    def _choose_constant(self, wanted: Wanted) -> Rule | Gap:
+        value, source = wanted.distinct[0], self._scope.source.name
+        codes = find_code_sources(wanted, self._scope)
+        if len(wanted.distinct) == 1 and len(wanted.filled) == len(wanted.values):
+            doubt = f"{show(value)} is not in {source}, so taken for a constant"
+            return Rule((literal(value),), doubt, value, codes)
+        blank = {repr(value): value for value in wanted.values if not has_value(value)}
+        if len(wanted.distinct) == 1 and len(blank) == 1 and (column := self._find_companion(wanted)):
+            other = next(iter(blank.values()))
+            rule = compose("has({}) ? {} : {}", column.expression, literal(value), literal(other or None))
+            rule = compose("optional({})", rule) if other is ABSENT else rule
+            return Rule(rule, f"{show(value)} is taken for a constant beside {column.text}", is_optional=True)
+        return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
+
+    def _find_companion(self, wanted: Wanted) -> Column | None:
+        """A column that has a value in just the cases in which the field has one."""
+        for column in self._scope.columns:
+            if all(has_value(column.values[case]) == has_value(value) for case, value in enumerate(wanted.values)):
+                return column
+        return None
+
+    def _choose_blank(self, wanted: Wanted) -> Rule:
+        """A field that has no value in any sample is the copy of such a field with a similar name, or a constant."""
+        blank = next((value for value in wanted.values if value is not ABSENT), None)
+        similar = (column for column in self._scope.columns if wanted.name.own & column.name.own)
+        fitting = _fit_all(map(Term.of, islice(similar, _MAX_RELATED)), wanted)
+        if fitting:
+            return Rule(_rank(fitting, wanted)[0].expression, "it is empty in the samples; only the names agree")
+        return Rule((literal(blank),), "it is empty in the samples, so taken for a constant", blank)
+
+
+def _plain(wanted: Wanted) -> Iterator[object]:
+    return (value.replace(",", "") if isinstance(value, str) else value for value in wanted.distinct)
+
+
+def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
+    """The terms that fit. Of those with the same sources the first one counts."""
+    found: dict[tuple[Column, ...], Term] = {}
+    for term in terms:
+        if term.sources not in found and (fitted := fit(term, wanted)) is not None:
+            found[term.sources] = fitted
+    return list(found.values())
+
+
+def _rank(terms: Sequence[Term], wanted: Wanted) -> list[Term]:
+    def cost(term: Term) -> float:
+        likeness = max(wanted.name.likeness(column.name) for column in term.sources)
+        is_product = len(term.sources) == 2 and any(column.name.has("quantity") for column in term.sources)
+        likeness += is_product and wanted.name.has("amount")
+        return term.total_cost + _DOUBT_COST * bool(term.any_doubt) - _NAME_WEIGHT * likeness
+
+    return sorted(terms, key=cost)
+
+
+def _resembles(term: Term, wanted: Wanted) -> bool:
+    is_amount = len(term.sources) > 1 and wanted.name.has("amount")
+    return is_amount or any(wanted.name.resembles(column.name) for column in term.sources)
+
+
+def _has_same_name(column: Column, wanted: Wanted) -> bool:
+    return not (column.name.own & wanted.name.own).isdisjoint(_MONEY)
+
+
+def _is_plausible(term: Term, wanted: Wanted) -> bool:
+    """Whether a term is more probable than a constant. A short value has many explanations."""
+    if len(wanted.distinct) > 1 or _resembles(term, wanted):
+        return True
+    is_direct = term.total_cost < 1 and not term.sources[0].is_derived
+    return wanted.evidence >= min(term.needs, 5) or (is_direct and not wanted.name.has("version", "type"))
+
+
+def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
+    """Whether a term that fits too leaves the best one open. Fields that mean the same do not."""
+    own, its = best.sources[0], other.sources[0]
+    if other.sources == best.sources:
+        return other.cost < best.cost + 0.3 and other.expression != best.expression
+    if own.is_derived and its.is_derived and own.name.own == its.name.own and own.keys[-1:] == its.keys[-1:]:
+        return False
+    is_named = max(wanted.name.likeness(column.name) for column in best.sources) > max(
+        wanted.name.likeness(column.name) for column in other.sources
+    )
+    if its.is_derived and not own.is_derived and len(best.sources) == 1:  # the sender has counted or added already
+        is_position = its.name.has("position") and not its.keys and own.name.has("position", "id", "line")
+        if is_position or (
+            wanted.evidence >= 3 and wanted.name.likeness(own.name) >= wanted.name.likeness(its.name) / 2
+        ):
+            return False
+    if own.is_derived and its.is_derived and wanted.evidence >= 4 and its.keys != own.keys:
+        return False
+    is_detour = other.total_cost + bool(other.any_doubt) >= best.total_cost + 0.5
+    if is_detour and (wanted.evidence >= 5 or (is_named and len(wanted.distinct) > 1)) and other.cost > best.cost + 0.5:
+        return False
+    if its.cost >= own.cost + 0.5 and not own.doubt and (own.name.own & its.name.own or is_named):
+        return False  # the same value in the head and in the lines
+    return not (is_named and len(wanted.distinct) > 2) and not (own.name.has("currency") and its.name.has("currency"))

@@ -1,0 +1,377 @@
+"""Finds the list of the source from which a wanted list is made: as it is, flattened, filtered, sorted or grouped."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import combinations, islice, pairwise
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.features.new_map.expression import Expression, Ref, compose, free_name, literal, spell, with_variables
+from esb.features.new_map.names import Name, is_line_name, singular, words_of
+from esb.features.new_map.number_terms import flatten, items_at
+from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
+from esb.features.new_map.values import has_value, leaves_of, loose_keys, number_of, text_of
+
+_PROBED_PAIRS: Final = 30
+_MAX_FIELDS: Final = 60
+_MAX_CODES: Final = 12
+
+Lists = Sequence[Sequence[Any]]
+
+
+class Arrangement(Struct, frozen=True, kw_only=True):
+    """A candidate for `each`, with its items in each case. With `by` an item is the list of a group's rows. `parents`
+    has the names under which the items of flattened lists stand in each item, and `keys` is the innermost list."""
+
+    expression: Expression
+    items: Lists
+    keys: Keys
+    by: Sequence[Expression] = ()
+    parents: Sequence[tuple[str, Keys]] = ()
+    cost: float = 0
+    doubt: str = ""
+    is_single: bool = False
+    is_text: bool = False
+    """The items are the parts of a text."""
+
+
+class ListChooser:
+    """Chooses for one wanted list. `wanted` has its items in each case of the scope."""
+
+    def __init__(self, scope: Scope, path: Keys, wanted: Lists) -> None:
+        self._scope = scope
+        self._wanted = wanted
+        self._name = Name([key for key in path if key != "[]"], "")
+        self._counts = [len(items) for items in wanted]
+        places = ((case, at) for case, items in enumerate(wanted) for at in range(len(items)))
+        self._probes = list(islice(places, _PROBED_PAIRS))
+        self._has_lists = any(_has_list(wanted[case][at]) for case, at in self._probes)
+        self._known_keys: dict[int, tuple[Any, frozenset[str]]] = {}
+
+    def choose(self) -> Arrangement | None:
+        """The arrangement whose items share most values with the wanted ones; None if no list explains them."""
+        rated = [(self._rate(found), found) for source in self._list_sources() for found in self._arrange(source)]
+        if not rated:
+            return None
+        rated.sort(key=lambda pair: (-pair[0], pair[1].cost))
+        (rating, best), reachable = rated[0], self._rate_scope()
+        if rating == 0:
+            is_sure = max(self._counts) > 1 and not best.doubt and not best.by and reachable == 0
+            return _doubted(best, "only the numbers of the items agree") if is_sure else None
+        if rating * 2 < reachable and (best.is_single or best.doubt or max(self._counts) == 1):
+            return None
+        for other_rating, other in rated[1:]:
+            is_nested = best.keys[: len(other.keys)] == other.keys or other.keys[: len(best.keys)] == best.keys
+            if other_rating == rating and not is_nested and other.cost < best.cost + 0.5:
+                return _doubted(best, f"{spell(other.expression)} fits the samples too")
+        return best
+
+    def _rate(self, found: Arrangement) -> int:
+        """The number of wanted values that are in the item at their position."""
+        rating = 0
+        for case, at in self._probes:
+            item = found.items[case][at]
+            keys = self._keys_of(item[0] if found.by and not self._has_lists else item)
+            rating += sum(_is_among(leaf, keys) for leaf in leaves_of(self._wanted[case][at]))
+        return rating
+
+    def _rate_scope(self) -> int:
+        """The number of wanted values that are anywhere in the scope."""
+        rating, known = 0, {}
+        for case, at in self._probes:
+            if case not in known:
+                values = (column.values[case] for column in self._scope.columns)
+                known[case] = frozenset().union(*(loose_keys(text_of(value)) for value in values))
+            rating += sum(_is_among(leaf, known[case]) for leaf in leaves_of(self._wanted[case][at]))
+        return rating
+
+    def _keys_of(self, item: Any) -> frozenset[str]:
+        if id(item) not in self._known_keys:  # the entry keeps the item alive, and so its id
+            leaves = islice(leaves_of(item), 2000)
+            self._known_keys[id(item)] = item, frozenset().union(*(loose_keys(text_of(leaf)) for leaf in leaves))
+        return self._known_keys[id(item)][1]
+
+    def _list_sources(self) -> Iterator[Arrangement]:
+        scope = self._scope
+        for found in scope.lists:
+            if not found.is_selection:
+                yield from self._list_flattened(found, ())
+        if not any(isinstance(item, (dict, list)) for items in self._wanted for item in items[:1]):
+            yield from (split for column in scope.columns for split in self._list_splits(column))
+
+    def _list_flattened(self, found: SourceList, above: Sequence[SourceList]) -> Iterator[Arrangement]:
+        """A list, and the lists within its items. `above` are the lists around it, from the outermost."""
+        scope = self._scope
+        lists = [found.items[case] for case in range(scope.size)] if self._may_suffice(found, above) else None
+        if lists is None:
+            return
+        likeness = self._name.likeness(Name(found.keys, scope.source.format))
+        cost = found.cost + len(above) / 4 - likeness / 4
+        if found.is_single:  # of elements within one another, the one with the name of a line repeats
+            cost += 1 - len(found.keys) / 100 - is_line_name(found.keys[-1]) / 3
+        plain = Arrangement(
+            expression=(_through_lines(found, scope),), items=lists, keys=found.keys, cost=cost, doubt=found.doubt,
+            is_single=found.is_single,
+        )  # fmt: skip
+        yield plain
+        if above and sum(map(len, lists)) >= sum(self._counts):
+            yield _with_parents(plain, [*above, found], scope)
+        if not found.is_single and len(above) < 2:
+            items = list(islice((item for items in lists for item in items), 200))
+            for inner in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items).lists:
+                if inner.cost < 0.2 and (not inner.is_single or is_line_name(inner.keys[-1])):
+                    yield from self._list_flattened(flatten(found, inner, scope), (*above, found))
+
+    def _may_suffice(self, found: SourceList, above: Sequence[SourceList]) -> bool:
+        """A list of an outer map is the same for all items, so it is only read if it fits the first ones."""
+        return found.cost < 0.5 or all(len(found.items[case]) <= 200 for case in self._scope.probes)
+
+    def _list_splits(self, column: Column) -> Iterator[Arrangement]:
+        case = max(range(len(self._counts)), key=self._counts.__getitem__)
+        text, parts = column.values[case], [text_of(item) for item in self._wanted[case][:2]]
+        if isinstance(text, str) and len(parts) == 2 and all(parts) and text.startswith(parts[0]):
+            sign = text[len(parts[0]) : max(text.find(parts[1], len(parts[0])), 0)]
+            if sign:
+                texts = (text_of(column.values[case]) for case in range(self._scope.size))
+                items = [text.split(sign) if text else [] for text in texts]
+                template = "{}.split({})" if all(items) else "has({}) ? {}.split({}) : []"
+                expression = compose(template, *[column.expression] * (template.count("{}") - 1), literal(sign))
+                yield Arrangement(expression=expression, items=items, keys=(*column.keys, "[]"), is_text=True)
+
+    def _arrange(self, source: Arrangement) -> Iterator[Arrangement]:
+        """The ways in which a list gives the wanted numbers of items."""
+        counts = [len(items) for items in source.items]
+        if any(have < want for have, want in zip(counts, self._counts, strict=True)):
+            return
+        if source.is_single or source.is_text or max(counts) == 1:
+            if counts == self._counts:
+                yield source
+                if self._has_lines() and self._scope.source.has_rows:
+                    yield from self._list_groups(source, self._list_fields(source))
+            return
+        fields = self._list_fields(source)
+        subsets = [source] if counts == self._counts else list(self._list_filters(source, fields))
+        yield from subsets
+        for subset in sorted(subsets, key=lambda subset: subset.cost)[:4]:
+            yield from self._list_orders(subset, fields)
+        if counts != self._counts or self._has_lines():
+            yield from self._list_groups(source, fields)
+
+    def _has_lines(self) -> bool:
+        """Whether the wanted items have a list of lines, which one row alone may have filled."""
+        first = next(items[0] for items in self._wanted if items)
+        names = [key for key, value in first.items() if isinstance(value, list)] if isinstance(first, dict) else []
+        return any(map(is_line_name, names))
+
+    def _list_fields(self, source: Arrangement) -> list[ItemField]:
+        items = list(islice((item for items in source.items for item in items), 200))
+        reader = Reader(self._scope.source).read_item(Place(Ref("item", self._scope.depth + 1), ()), items)
+        columns = [column for column in reader.columns if column.cost < 0.2][:_MAX_FIELDS]
+        return [ItemField(column, source, self._scope) for column in columns]
+
+    def _list_filters(self, source: Arrangement, fields: Sequence[ItemField]) -> Iterator[Arrangement]:
+        """Conditions that keep the wanted numbers of items. Samples never prove one, unless a flag is the only one."""
+        found = []
+        for field in fields:
+            for template, test, cost in field.list_tests():
+                lists = zip(source.items, self._counts, strict=True)
+                if all(sum(test(field.read(item)) for item in items) == count for items, count in lists):
+                    condition = compose(template[0], field.in_loop, *template[1:])
+                    items = [[item for item in items if test(field.read(item))] for items in source.items]
+                    doubt = (
+                        "" if cost == 0 else f"only items with {spell(condition)} are taken; other conditions fit too"
+                    )
+                    expression = compose("{}.filter(x, {})", source.expression, condition)
+                    found.append(
+                        replace(
+                            source, expression=expression, items=items, cost=source.cost + 1 + cost,
+                            doubt=source.doubt or doubt,
+                        )
+                    )  # fmt: skip
+        for one in found:
+            is_alone = not any(other is not one and other.cost < one.cost + 1 and _same(one, other) for other in found)
+            yield one if is_alone else _doubted(one, "other conditions choose the same items")
+
+    def _list_orders(self, source: Arrangement, fields: Sequence[ItemField]) -> Iterator[Arrangement]:
+        """The items sorted by a field, or reversed."""
+        longest = max(range(len(self._counts)), key=self._counts.__getitem__)
+        if self._counts[longest] < 2 or self._is_in_order(source):
+            return
+        reverse = compose("{}.reverse()", source.expression)
+        found = [replace(source, expression=reverse, items=[items[::-1] for items in source.items], cost=2.5)]
+        for field in fields:
+            if (key := field.sort_key) is not None:
+                items = [sorted(items, key=key) for items in source.items]
+                expression = compose("{}.sortBy(x, {})", source.expression, field.in_loop)
+                cost = 2 - field.column.name.has("position", "date", "id") / 2
+                found.append(replace(source, expression=expression, items=items, cost=cost))
+                reverse = compose("{}.reverse()", expression)
+                found.append(replace(source, expression=reverse, items=[one[::-1] for one in items], cost=cost + 0.2))
+        for one in found:
+            rival = next((other for other in found if other is not one and _same(one, other)), None)
+            doubt = "" if rival is None else f"the order of {spell(rival.expression)} fits too"
+            yield _doubted(replace(one, cost=source.cost + one.cost), doubt)
+
+    def _is_in_order(self, source: Arrangement) -> bool:
+        """Whether each probed item fits its own position at least as well as its neighbours do."""
+        for case, at in self._probes:
+            leaves = list(leaves_of(self._wanted[case][at]))
+            near = source.items[case][:_PROBED_PAIRS]
+            ratings = [sum(_is_among(leaf, self._keys_of(item)) for leaf in leaves) for item in near]
+            if ratings[at] < max(ratings) or not ratings[at]:
+                return False
+        return True
+
+    def _list_groups(self, source: Arrangement, fields: Sequence[ItemField]) -> Iterator[Arrangement]:
+        """Groups by one field, or else by two."""
+        found: list[tuple[float, Arrangement]] = []
+        for size in (1, 2):
+            for at, keys in enumerate(combinations(fields if size == 1 else fields[:12], size) if not found else ()):
+                if (groups := self._group(source, keys)) is not None:
+                    rank = sum(self._rank_key(key) for key in keys) / size + (at == 0) / 2
+                    by = [key.column.expression for key in keys]
+                    found.append((rank, replace(source, items=groups, by=by, cost=source.cost + 0.8 - rank / 10)))
+        is_trivial = all(len(items) == count for items, count in zip(source.items, self._counts, strict=True))
+        for rank, one in found:
+            rivals = [other for its, other in found if other is not one and its > rank - 1 and _same_groups(one, other)]
+            doubt = f"groups by {spell(rivals[0].by[0])} fit too" if rivals else ""
+            if is_trivial:
+                one = replace(one, cost=one.cost - 1) if self._scope.source.has_rows else one
+                doubt = "each group has one row in the samples"
+            yield _doubted(one, doubt)
+
+    def _group(self, source: Arrangement, keys: Sequence[ItemField]) -> Lists | None:
+        lists = []
+        for items, count in zip(source.items, self._counts, strict=True):
+            groups: dict[tuple[str, ...], list[Any]] = {}
+            for item in items:
+                groups.setdefault(tuple([text_of(key.read(item)) for key in keys]), []).append(item)
+                if len(groups) > count:
+                    return None
+            if len(groups) != count:
+                return None
+            lists.append(list(groups.values()))
+        return lists
+
+    def _rank_key(self, key: ItemField) -> float:
+        """An identifier, with the name of the wanted list, is the most probable key."""
+        name = key.column.name
+        is_value = name.has("date", "amount", "price", "quantity", "name")
+        return 1.5 * bool(name.own & self._name.own) + name.has("id") - 1.5 * is_value
+
+
+class ItemField:
+    """A field of the items of a list, as a key or in a condition."""
+
+    def __init__(self, column: Column, source: Arrangement, scope: Scope) -> None:
+        self.column: Final = column
+        self.in_loop: Final = with_variables(column.expression, scope.depth + 1, "x")
+        self.read: Final = partial(single_of, path=column.keys, source=scope.source)
+        self._lists = source.items
+
+    def list_tests(self) -> Iterator[tuple[tuple[str, ...], Callable[[Any], bool], float]]:
+        """Conditions as a template with its arguments, a function, and a cost."""
+        probed = islice((item for items in self._lists for item in items), 2000)
+        counts = Counter(self.read(item) for item in probed)
+        codes = [value for value in counts if has_value(value)]
+        is_code = self.column.name.has("status", "type", "code", "qualifier", "active") or len(codes) < counts.total()
+        if len(codes) < len(counts):
+            yield ("has({})",), has_value, 0.6
+            yield ("!has({})",), lambda value: not has_value(value), 0.7
+        if codes and all(number_of(code) is not None for code in codes):
+            yield ("{} > 0",), lambda value: (number_of(value) or 0) > 0, 0.5
+        for code in codes if len(codes) <= _MAX_CODES else ():
+            is_flag = text_of(code) in ("true", "false")
+            cost = 0 if is_flag else 0.4 if self.column.name.has("status", "type", "qualifier") else 2 - is_code
+            is_equal = partial(lambda one, other: bool(one == other), code)
+            yield ("{} == {}", literal(code)), is_equal, cost
+            if not is_flag:
+                yield ("{} != {}", literal(code)), partial(lambda one, other: bool(one != other), code), cost + 0.1
+
+    @property
+    def sort_key(self) -> Callable[[Any], Any] | None:
+        """Numbers are ordered as numbers. None if an item lacks the field."""
+        values = [self.read(item) for items in self._lists for item in items]
+        if not all(map(has_value, values)):
+            return None
+        is_numeric = all(number_of(value) is not None for value in values)
+        return lambda item: (number_of if is_numeric else text_of)(self.read(item))
+
+
+def _has_list(node: Any) -> bool:
+    return isinstance(node, list) or (isinstance(node, dict) and any(map(_has_list, node.values())))
+
+
+def _is_among(value: Any, keys: frozenset[str]) -> bool:
+    text = text_of(value)
+    own = loose_keys(text)
+    if text.casefold() in keys:
+        return True
+    return any(key in keys and (len(key) > 2 or number_of(value) is not None or "," in text) for key in own)
+
+
+def _doubted(found: Arrangement, doubt: str) -> Arrangement:
+    return replace(found, doubt=found.doubt or doubt)
+
+
+def _same(one: Arrangement, other: Arrangement) -> bool:
+    pairs = zip(one.items, other.items, strict=True)
+    return all(left is right for lefts, rights in pairs for left, right in zip(lefts, rights, strict=True))
+
+
+def _same_groups(one: Arrangement, other: Arrangement) -> bool:
+    pairs = zip(one.items, other.items, strict=True)
+    return all(len(left) == len(right) for lefts, rights in pairs for left, right in zip(lefts, rights, strict=True))
+
+
+def _through_lines(found: SourceList, scope: Scope) -> Ref:
+    """The path of a list. A single element in a single line is read from all lines."""
+    ref, keys = found.ref, found.keys
+    is_inner = found.is_single and scope.source.format == "xml" and len(ref.steps) > 1 and len(keys) > 2
+    if is_inner and is_line_name(keys[-2]) and singular(keys[-2]) == keys[-2] and ref.steps[-2].startswith("."):
+        return replace(ref, steps=(*ref.steps[:-1], "[*]", ref.steps[-1], "[*]"))
+    return ref
+
+
+def _with_parents(plain: Arrangement, levels: Sequence[SourceList], scope: Scope) -> Arrangement:
+    """The flattened list whose items are objects with the item of each level."""
+    names = name_levels([level.keys for level in levels])
+    paths = [inner.keys[len(outer.keys) :] for outer, inner in pairwise(levels)]
+
+    def expand(items: Sequence[Any], level: int, above: dict[str, Any]) -> Iterator[dict[str, Any]]:
+        for item in items:
+            if level == len(paths):
+                yield {**above, names[level]: item}
+            else:
+                own = {**above, names[level]: _without(item, paths[level])}
+                yield from expand(items_at(item, paths[level], scope), level + 1, own)
+
+    expression = compose("{}", "{" + ", ".join(f'"{name}": {name}' for name in names) + "}")
+    for level in reversed(range(len(levels))):
+        steps = levels[level].ref.steps[len(levels[level - 1].ref.steps) :] if level else ()
+        path = names[level - 1] + "".join(step for step in steps if step != "[*]") if level else levels[0].ref
+        expression = compose("{}.map({}, {})" + ".flatten()" * (level < len(paths)), path, names[level], expression)
+    items = [list(expand(levels[0].items[case], 0, {})) for case in range(scope.size)]
+    parents = list(zip(names, (level.keys for level in levels), strict=True))
+    return replace(plain, expression=expression, items=items, parents=parents, cost=plain.cost + 0.3)
+
+
+def _without(node: Any, path: Keys) -> Any:
+    """A copy of an object without the field at a path."""
+    if not isinstance(node, dict):
+        return node
+    kept = {key: value for key, value in node.items() if key != path[0]}
+    return {**kept, path[0]: _without(node[path[0]], path[1:])} if path[1:] and path[0] in node else kept
+
+
+def name_levels(paths: Sequence[Keys]) -> list[str]:
+    """Different names of variables for the items of these lists."""
+    names: list[str] = []
+    for keys in paths:
+        names.append(free_name(singular(keys[-1]) if keys and words_of(keys[-1]) else "record", names))
+    return names

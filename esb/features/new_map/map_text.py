@@ -1,0 +1,321 @@
+"""Writes an outline as the TOML of maps and lookups, with a comment for each mark."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Collection, Iterator, Sequence
+from decimal import Decimal
+from itertools import chain, count
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.toml.writer import format_key, format_value
+from esb.features.new_map.expression import Expression, Ref, compose, literal, refs_of, with_variables
+from esb.features.new_map.marks import Mark, MarkKind
+from esb.features.new_map.named_values import Names
+from esb.features.new_map.names import local_name, singular
+from esb.features.new_map.outline import CodeSource, Each, Fields, Gap, Listed, Node, Rule, format_path, walk
+from esb.features.new_map.outline import without_lists as field_path
+from esb.features.new_map.scopes import Keys
+from esb.redaction import printable
+
+_LINE_CHARS: Final = 120
+_LONG_KEY_CHARS: Final = 36
+_MAX_NAME_CHARS: Final = 44
+
+
+class LookupKey(Struct, frozen=True):
+    """A field of the source that may be the key of a lookup. `rule` is the line for the map, `rows` are the pairs of
+    a key and a value that the samples give, and `csv` is the file with them."""
+
+    source: str
+    rule: str
+    rows: Sequence[tuple[str, str]]
+    csv: str
+
+
+class LookupOffer(Struct, frozen=True):
+    """A lookup table for the field of the mark with this `path`, in the map `map`. `section` is its `[lookup.NAME]`,
+    which reads `file` in the folder `lookups`. `keys` are the candidates, the most probable first."""
+
+    path: str
+    map: str
+    name: str
+    file: str
+    section: str
+    keys: Sequence[LookupKey]
+
+
+class Line(Struct, frozen=True):
+    """A line of TOML. `path` is the field that it gives a rule, and `place` is how errors name that rule."""
+
+    text: str
+    path: Keys | None = None
+    place: str = ""
+
+
+class MapWriter:
+    """Writes the maps of one route. `taken` are the names of maps and lookups that the project has."""
+
+    def __init__(self, name: str, form: str, taken: Collection[str]) -> None:
+        self._name = name
+        self._form = form
+        self._taken = set(taken)
+        self._maps: dict[str, list[Line]] = {}
+        self.offers: Final[list[LookupOffer]] = []
+
+    @property
+    def lines(self) -> list[Line]:
+        return [line for lines in self._maps.values() for line in (*lines, Line(""))][:-1]
+
+    def write_root(self, root: Node) -> list[dict[str, Any]]:
+        """Writes all maps, and returns the steps that use them."""
+        name, names = self._new_name(self._name), Names(None)
+        if isinstance(root, Listed) and len(root.items) == 1 and self._form in ("csv", "xlsx"):
+            root = _with_doubt(root.items[0], root.doubt)
+        if isinstance(root, Each) and isinstance(root.item, Fields):
+            step = {"map": name, "each": names.write(root.items)} | _by_option(root, Names(names))
+            names.name_repeated(_list_refs(root.item))
+            self._write_map(name, _with_doubt(root.item, root.doubt), ("[]",), Names(names, root.name), names)
+            return [step]
+        if isinstance(root, Fields):
+            self._write_map(name, root, (), names)
+            return [{"map": name}]
+        root = Listed([_with_doubt(item, root.doubt) for item in root.items]) if isinstance(root, Listed) else root
+        self._write_map(name, Fields({"result": root}), None, names)
+        return [{"map": name}, {"set": {"body": "default(body.result, [])"}}]
+
+    def _new_name(self, wish: str) -> str:
+        words = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", wish).lower()
+        name = re.sub(r"[^a-z0-9_]+", "-", words).strip("-")[:_MAX_NAME_CHARS]
+        name = next(one for one in chain([name], (f"{name}-{number}" for number in count(2))) if one not in self._taken)
+        self._taken.add(name)
+        return name
+
+    def _write_map(self, name: str, node: Node, path: Keys | None, names: Names, body: Names | None = None) -> None:
+        """Without a `path` the only field of the map is the whole document. `body` has the names that no other map
+        defines."""
+        assert isinstance(node, Fields)
+        self._maps[name] = []  # keeps its place before the maps within
+        names.name_repeated(_list_refs(node))
+        made = {ref.made for ref in _list_refs(node) if ref.variable == "made"}
+        table = _Table(self, name, names, made, path)
+        fields = list(table.write_sections((), node))
+        definitions = [*(body.list_definitions() if body else ()), *names.list_definitions()]
+        lets = [Line(f'"let {key}" = {_format_expression(text)}') for key, text in definitions]
+        has_own_lines = bool(lets or table.lists) or fields[0].text != ""
+        header = [Line(f"[map.{name}]")] if has_own_lines else []
+        self._maps[name] = [*header, *lets, *table.lists, *fields[0 if has_own_lines else 1 :]]
+
+    def write_each(self, node: Each, path: Keys, names: Names) -> str:
+        """Writes the map of the items, and returns the value that uses it."""
+        wish = singular(local_name(next(key for key in reversed(("item", *path)) if key != "[]")))
+        name, inner = self._new_name(f"{self._name}-{wish}"), Names(names, node.name)
+        options = {"each": names.write(node.items), **_by_option(node, inner), "map": name}
+        self._write_map(name, node.item, (*path, "[]"), inner)
+        return format_step(options)
+
+    def comment(self, kind: MarkKind, path: Keys, reason: str) -> str:
+        return Mark(kind, format_path(path, self._form), reason).comment
+
+    def offer_lookup(self, codes: Sequence[CodeSource], path: Keys, map_name: str, key: str, names: Names) -> str:
+        """Adds an offer, and returns its most probable rule."""
+        name = self._new_name(f"{self._name}-{_name_field(path)}")
+        keys = []
+        for code in codes:
+            call = compose(code.template, compose("lookup({}, {})", literal(name), code.expression))
+            rule = _format_expression(names.write(call))
+            rule = f"{key} = {rule}" if key else rule
+            keys.append(LookupKey(names.write(code.expression), rule, code.rows, _format_rows(code.rows)))
+        section = f'[lookup.{name}]\ncsv = "{name}.csv"\nkey = "from"\nvalue = "to"\n'
+        self.offers.append(LookupOffer(format_path(path, self._form), map_name, name, f"{name}.csv", section, keys))
+        return keys[0].rule
+
+
+class _Table:
+    """Writes the fields of one map. `made` are the paths of the lists that other fields add up."""
+
+    def __init__(self, writer: MapWriter, name: str, names: Names, made: Collection[Keys], path: Keys | None) -> None:
+        self._writer = writer
+        self._name = name
+        self._names = names
+        self._made = made
+        self._path = path
+        self.lists: Final[list[Line]] = []
+        """The named values that are lists."""
+
+    def write_sections(self, keys: Keys, node: Fields) -> Iterator[Line]:
+        """Objects that have only objects become headers, where that spares long keys."""
+        objects = [child for child in node.fields.values() if isinstance(child, Fields) and not _is_gap(child)]
+        longest = max(len(".".join(field_path(path))) for path, _ in _list_fields(node, ()))
+        if len(objects) == len(node.fields) and (len(objects) == 1 or longest > _LONG_KEY_CHARS):
+            for key, child in zip(node.fields, objects, strict=True):
+                yield from self.write_sections((*keys, key), child)
+            return
+        if keys:
+            yield from (Line(""), Line(f"[map.{self._name}.{_format_keys(keys)}]"))
+        for below, child in _list_fields(node, ()):
+            yield from self._write_field(_format_keys(below), (*keys, *below), child)
+
+    def _write_field(self, key: str, keys: Keys, node: Node) -> Iterator[Line]:
+        path = () if self._path is None else (*self._path, *keys)
+        place = ".".join(("map", self._name, *keys))
+        comments = list(self._list_comments(node, path, key))
+        if _is_gap(node):
+            yield from map(Line, comments)
+            return
+        line = f"{key} = {self._write_value(node, path)}"
+        if len(comments) == 1 and "\n" not in line and len(line) + len(comments[0]) < _LINE_CHARS - 2:
+            line = f"{line}  {comments.pop()}"
+        yield from map(Line, comments)
+        yield from (Line(text, field_path(path), place) for text in line.split("\n"))
+
+    def _list_comments(self, node: Node, path: Keys, key: str) -> Iterator[str]:
+        """The marks of a field, and of what its expression has within it."""
+        writer = self._writer
+        if reason := node.reason if isinstance(node, Gap) else getattr(node, "doubt", ""):
+            yield writer.comment("GAP" if isinstance(node, Gap) else "GUESS", path, reason)
+        if isinstance(node, (Rule, Gap)) and node.codes and key:
+            rule = writer.offer_lookup(node.codes, path, self._name, key, self._names)
+            yield printable(f"# if it is a code: {rule}")
+        if isinstance(node, Gap) and node.hint and key:
+            yield printable(f"# then: {key} = {_format_expression(self._names.write(node.hint))}")
+        if isinstance(node, Fields):
+            for name, child in node.fields.items():
+                yield from self._list_comments(child, (*path, name), "")
+        elif isinstance(node, Listed) or (isinstance(node, Each) and not isinstance(node.item, Fields)):
+            items = node.items if isinstance(node, Listed) else [node.item]
+            yield from dict.fromkeys(text for item in items for text in self._list_comments(item, (*path, "[]"), ""))
+
+    def _write_value(self, node: Node, path: Keys) -> str:
+        if isinstance(node, Rule) and isinstance(node.constant, str):
+            return f"{{ text = {format_value(node.constant)} }}"
+        if isinstance(node, Rule) and isinstance(node.constant, (int, Decimal)) and abs(node.constant) < 2**63:
+            return f"{node.constant:f}" if isinstance(node.constant, Decimal) else format_value(node.constant)
+        if isinstance(node, Each) and isinstance(node.item, Fields) and path not in self._made:
+            return self._writer.write_each(node, path, self._names)
+        if isinstance(node, Listed):
+            items = [self._names.write(self._inline(item, (*path, "[]"))) for item in node.items if not _is_gap(item)]
+            if len(items) > 1 and sum(map(len, items)) > _LINE_CHARS - 40 and "'''" not in "".join(items):
+                return "'''[\n" + ",\n".join(f"  {item}" for item in items) + "\n]'''"
+            return _format_expression(f"[{', '.join(items)}]")
+        return _format_expression(self._names.write(self._inline(node, path)))
+
+    def _inline(self, node: Node, path: Keys, loops: int = 0) -> Expression:
+        """A node as one expression. The list of a map within becomes a named value."""
+        match node:
+            case Rule():
+                return node.expression
+            case Fields(fields):
+                entries = [
+                    compose("{}: {}", literal(key), self._inline(child, (*path, key), loops))
+                    for key, child in fields.items()
+                    if not _is_gap(child)
+                ]
+                return _enclose("{", entries, "}")
+            case Listed(items):
+                return _enclose(
+                    "[", [self._inline(one, (*path, "[]"), loops) for one in items if not _is_gap(one)], "]"
+                )
+            case Each() if isinstance(node.item, Fields) and not loops:
+                ref = Ref("made", self._names.depth, made=path if path in self._made else (*path, str(len(self.lists))))
+                name = self._names.add(ref, field_path(("items", *path))[-1])
+                value = self._writer.write_each(node, path, self._names)
+                self.lists.append(Line(f'"let {name}" = {value}', field_path(path)))
+                return (name,)
+            case Each():
+                return self._inline_loop(node, path, loops + 1)
+        return ("null",)
+
+    def _inline_loop(self, node: Each, path: Keys, loops: int) -> Expression:
+        depth, item, index = self._names.depth + loops, "x" * loops, "i" if loops == 1 else f"index{loops}"
+        result = self._inline(node.item, (*path, "[]"), loops)
+        has_index = Ref("index", depth) in result
+        if node.by:
+            key = with_variables(node.by[0], depth, item)
+            return compose(
+                "{}.distinctBy({}, {}).map({}, {})", node.items, item, key, item, with_variables(result, depth, item)
+            )
+        result = with_variables(result, depth, item, index)
+        if has_index:
+            return compose("{}.transformList({}, {}, {})", node.items, index, item, result)
+        if result == (item,) and len(node.items) == 1 and isinstance(ref := node.items[0], Ref):
+            return (ref if ref.steps[-1:] == ("[*]",) else ref.with_steps("[*]"),)
+        return node.items if result == (item,) else compose("{}.map({}, {})", node.items, item, result)
+
+
+def _name_field(path: Keys) -> str:
+    """The last name of a path; for HL7 that of the segment with the numbers behind it."""
+    keys = [local_name(key) for key in ("code", *field_path(path)) if key != "#text"]
+    return "-".join(keys[max(at for at, key in enumerate(keys) if not key.isdigit()) :])
+
+
+def _enclose(start: str, entries: Sequence[Expression], end: str) -> Expression:
+    return (start, *(part for at, entry in enumerate(entries) for part in ((", ",) * bool(at) + entry)), end)
+
+
+def _list_fields(node: Fields, above: Keys) -> Iterator[tuple[Keys, Node]]:
+    for key, child in node.fields.items():
+        if isinstance(child, Fields):
+            yield from _list_fields(child, (*above, key))
+        else:
+            yield (*above, key), child
+
+
+def _is_gap(node: Node) -> bool:
+    """Whether a node gives no value. The map of a list is written also if it has only gaps."""
+    if isinstance(node, Each):
+        return not isinstance(node.item, Fields) and _is_gap(node.item)
+    if isinstance(node, (Fields, Listed)):
+        return all(map(_is_gap, node.fields.values() if isinstance(node, Fields) else node.items))
+    return isinstance(node, Gap)
+
+
+def _with_doubt(node: Node, doubt: str) -> Node:
+    """A list at the top has no path, so its fields take its doubt."""
+    if not doubt or isinstance(node, Gap):
+        return node
+    if isinstance(node, Fields):
+        return Fields({key: _with_doubt(child, doubt) for key, child in node.fields.items()})
+    return replace(node, doubt=node.doubt or doubt)
+
+
+def _list_refs(node: Node) -> Iterator[Ref]:
+    for _, below in walk(node):
+        expression = below.items if isinstance(below, Each) else below.hint if isinstance(below, Gap) else ()
+        yield from refs_of(below.expression if isinstance(below, Rule) else expression)
+
+
+def _by_option(node: Each, names: Names) -> dict[str, Any]:
+    return {"by": [names.write(key) for key in node.by]} if node.by else {}
+
+
+def _format_keys(keys: Keys) -> str:
+    """Dotted keys. A name that a map would read otherwise is written in brackets."""
+    exact = (f'["{key}"]' if re.search(r"\.|^let +\w+$|^each$|^\[|^$", key) else key for key in keys)
+    return ".".join(map(format_key, exact))
+
+
+def _format_expression(text: str) -> str:
+    return f"'{text}'" if "'" not in text and text.isprintable() else format_value(text)
+
+
+def format_step(step: dict[str, Any]) -> str:
+    """An inline table whose expressions are in single quotes."""
+
+    def format_option(key: str, value: Any) -> str:
+        if key == "by":
+            return f"[{', '.join(map(_format_expression, value))}]"
+        return _format_expression(value) if key == "each" else format_value(value)
+
+    return f"{{ {', '.join(f'{key} = {format_option(key, value)}' for key, value in step.items())} }}"
+
+
+def _format_rows(rows: Sequence[tuple[str, str]]) -> str:
+    text = io.StringIO()
+    csv.writer(text, lineterminator="\n").writerows([("from", "to"), *rows])
+    return text.getvalue()

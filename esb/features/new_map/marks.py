@@ -1,0 +1,69 @@
+"""The comments `# GUESS path: reason` and `# GAP path: reason`, and the warnings of `esb check` for them."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from esb.config.model import Config
+from esb.config.rules import Rules, Verdict
+from esb.errors import Problem
+from esb.redaction import printable
+
+MarkKind = Literal["GUESS", "GAP"]
+
+_STRING_OR_COMMENT: Final = re.compile(
+    r'''"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#[^\n]*''', re.DOTALL
+)
+_MARK: Final = re.compile(r"#\s*(GUESS|GAP) (\S.*?)(?:: (.*?))?\s*")
+_ADVICE: Final = {
+    "GUESS": "correct the rule if it is wrong, then remove the comment",
+    "GAP": "write its rule, then remove the comment",
+}
+
+
+class Mark(Struct, frozen=True):
+    """A GUESS has a rule that the samples do not prove, a GAP has no rule. `path` is that of the field in the wanted
+    document. `line` and `column` count from 1."""
+
+    kind: MarkKind
+    path: str
+    reason: str
+    line: int = 0
+    column: int = 0
+
+    @property
+    def comment(self) -> str:
+        """The mark as a comment of TOML, on one line."""
+        return printable(f"# {self.kind} {self.path}: {self.reason}")
+
+
+def read_marks(text: str) -> list[Mark]:
+    """The marks in the comments of a TOML text, which need not be valid. Words in a string are no mark."""
+    marks, line, counted_to = [], 1, 0
+    for token in _STRING_OR_COMMENT.finditer(text):
+        if found := _MARK.fullmatch(token[0]):
+            line, counted_to = line + text.count("\n", counted_to, token.start()), token.start()
+            column = token.start() - text.rfind("\n", 0, token.start())
+            marks.append(Mark("GAP" if found[1] == "GAP" else "GUESS", found[2], found[3] or "", line, column))
+    return marks
+
+
+def _warn_about_marks(config: Config, now: float) -> Verdict:
+    return Verdict(
+        [
+            _as_warning(mark, str(config.file.parent / name))
+            for name, text in config.file_texts.items()
+            for mark in read_marks(text)
+        ]
+    )
+
+
+def _as_warning(mark: Mark, file: str) -> Problem:
+    message = mark.comment.removeprefix("# ").removesuffix(": ")
+    return Problem("W940", message, _ADVICE[mark.kind], file, mark.line, mark.column, mark.path, severity="warning")
+
+
+RULES: Final = Rules("", _warn_about_marks, lambda config, earlier: None)

@@ -1,0 +1,257 @@
+"""Walks the wanted documents, and finds the outline of their maps: a source for each list, a rule for each field."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from itertools import islice
+from typing import Any, Final
+
+from esb.features.new_map.expression import Expression, Ref, compose, field_step, refs_of, spell
+from esb.features.new_map.field_choice import FieldChooser
+from esb.features.new_map.list_choice import Arrangement, ListChooser
+from esb.features.new_map.names import Name, is_line_name, is_list_in
+from esb.features.new_map.outline import Each, Fields, Gap, Listed, Node, Rule, format_path, walk
+from esb.features.new_map.samples import Side, UnusableSample
+from esb.features.new_map.scopes import (
+    Column,
+    Keys,
+    Place,
+    Reader,
+    Scope,
+    as_items,
+    child_of,
+    keys_of,
+    single_of,
+)
+from esb.features.new_map.terms import Wanted
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, number_of, text_of
+
+MAX_FIELDS: Final = 1000
+_MAX_LISTED_ITEMS: Final = 30
+
+
+def find_outline(source: Side, wanted: Side, zone: tzinfo) -> Node:
+    """The outline for the samples. Raises UnusableSample for too many fields.
+
+    An element that came once may turn out to be a list. The other rules must know that, so they are found again."""
+    first = _Matcher(source, wanted, zone, frozenset())
+    outline = first.match_document()
+    return _Matcher(source, wanted, zone, frozenset(first.lines)).match_document() if first.lines else outline
+
+
+class _Pending:
+    """The fields of one map, which get their rules after its lists, because they may add up those lists."""
+
+    def __init__(self, scope: Scope, index: Column | None) -> None:
+        self.scope: Final = scope
+        self.index: Final = index
+        self.fields: Final[list[tuple[Any, Any, Wanted]]] = []
+        """Each with the object or list that takes its rule, and the key there."""
+        self.totals: Final[list[Column]] = []
+        self.open_totals: Final[dict[Expression, str]] = {}
+        """The totals of fields that have no rule, with the paths of those fields."""
+
+
+class _Matcher:
+    def __init__(self, source: Side, wanted: Side, zone: tzinfo, repeating: frozenset[Keys]) -> None:
+        self._source = source
+        self._wanted = wanted
+        self._zone = zone
+        self._repeating = repeating
+        self._field_count = 0
+        self.lines: Final[set[Keys]] = set()
+        """The single elements that were taken for the lines of the document."""
+
+    def match_document(self) -> Node:
+        return self._match_map(_Pending(Scope.of_body(self._source, self._repeating), None), (), self._wanted.trees)
+
+    def _match_map(self, pending: _Pending, path: Keys, nodes: Sequence[Any]) -> Node:
+        result: list[Node] = [Gap("")]
+        self._match(pending, path, nodes, result, 0)
+        chooser = FieldChooser(pending.scope, self._zone, pending.index, pending.totals)
+        for holder, key, wanted in pending.fields:
+            holder[key] = _unless_open(chooser.choose(wanted), pending)
+        return _with_doubts_of_lists(result[0])
+
+    def _match(self, pending: _Pending, path: Keys, nodes: Sequence[Any], holder: Any, key: Any) -> None:
+        """Puts the node for these values into `holder[key]`; that of a single value only later."""
+        is_item = path[-1:] == ("[]",)
+        if any(isinstance(node, list) for node in nodes):
+            holder[key] = self._match_list(pending, path, [as_items(node) for node in nodes])
+        elif not is_item and (found := self._find_hidden_list(pending.scope, path, nodes)):
+            holder[key] = self._match_each(pending, path, [as_items(node) for node in nodes], found)
+        elif keys := keys_of(nodes):
+            text_key = self._wanted.text_key
+            if text_key and text_key not in keys and any(isinstance(node, str) and node.strip() for node in nodes):
+                keys.insert(0, text_key)
+            holder[key] = Fields(dict.fromkeys(keys, Gap("")))
+            for name in keys:
+                children = [child_of(node, name, self._wanted) if node != "" else ABSENT for node in nodes]
+                self._match(pending, (*path, name), children, holder[key].fields, name)
+        elif any(isinstance(node, dict) for node in nodes):
+            holder[key] = Rule(("{}",), "it is empty in the samples, so taken for a constant")
+        else:
+            self._field_count += 1
+            if self._field_count > MAX_FIELDS:
+                raise UnusableSample(f"{self._wanted.name} has over {MAX_FIELDS:,} different fields")
+            pending.fields.append((holder, key, Wanted(path, nodes, self._wanted)))
+
+    def _find_hidden_list(self, scope: Scope, path: Keys, nodes: Sequence[Any]) -> Arrangement | None:
+        """The source of an element that came once, if the source or the names show that it can repeat."""
+        is_xml = self._wanted.format == "xml"
+        if not self._wanted.hides_lists or len(path) < 1 + is_xml or path[-1].startswith(("@", "#")):
+            return None
+        children = [key for key in keys_of(nodes) if not key.startswith("@")]
+        is_named = is_line_name(path[-1]) or (len(path) > 1 and is_list_in(*path[-2:]))
+        is_wrapper = len(children) == 1 and any(
+            isinstance(node.get(children[0]), (dict, list)) for node in nodes if isinstance(node, dict)
+        )
+        is_wrapper = is_wrapper or any(is_list_in(path[-1], child) for child in children)
+        if is_wrapper or (not is_xml and path[-1].isdigit()) or not (is_named or keys_of(nodes)):
+            return None
+        lists = [as_items(node) for node in nodes]
+        found = ListChooser(scope, path, lists).choose() if any(lists) else None
+        if found is None or found.doubt or found.by or "filter(" in spell(found.expression):
+            return None
+        if found.is_single:
+            return found if is_named and is_line_name(found.keys[-1]) else None
+        is_head = self._source.has_rows or self._source.format == "hl7"
+        return found if is_named or (not is_head and not self._is_selected(scope, found)) else None
+
+    def _is_selected(self, scope: Scope, found: Arrangement) -> bool:
+        """Whether the only item of a list has a qualifier, which the wanted element stands for."""
+        return any(
+            column.keys[: len(found.keys)] == found.keys and "=" in column.text and not column.doubt
+            for column in scope.columns
+        )
+
+    def _match_list(self, pending: _Pending, path: Keys, lists: Sequence[Sequence[Any]]) -> Node:
+        counts = {len(items) for items in lists if items}
+        if not counts:
+            return Gap("the list is empty in the samples")
+        if found := ListChooser(pending.scope, path, lists).choose():
+            return self._match_each(pending, path, lists, found)
+        if len(counts) > 1 or max(counts) > _MAX_LISTED_ITEMS or not all(lists):
+            return Gap(f"no list of {self._source.name} gives its items")
+        items: list[Node] = [Gap("")] * max(counts)
+        for at in range(len(items)):
+            self._match(pending, (*path, "[]"), [one[at] for one in lists], items, at)
+        return Listed(items)
+
+    def _match_each(self, pending: _Pending, path: Keys, lists: Sequence[Sequence[Any]], found: Arrangement) -> Each:
+        if found.is_single and is_line_name(found.keys[-1]):
+            self.lines.add(found.keys)
+        scope = self._enter(pending.scope, found)
+        positions = [at for items in lists for at in range(len(items))]
+        name = Name(("position",), "", ("line", "id"))
+        index = Column(expression=(Ref("index", scope.depth),), values=positions, name=name, is_derived=True)
+        item = self._match_map(_Pending(scope, index), (*path, "[]"), [item for items in lists for item in items])
+        if path and "[]" not in path[_start_of_map(path, pending) :]:
+            self._add_totals(pending, path, lists, item)
+        return Each(found.expression, found.by, item, found.keys[-1] if found.keys else "", found.doubt)
+
+    def _enter(self, scope: Scope, found: Arrangement) -> Scope:
+        """The scope of the items of a list."""
+        items = [item for items in found.items for item in items]
+        parents = [case for case, items in enumerate(found.items) for _ in items]
+        reader, item = Reader(self._source, self._repeating), Ref("item", scope.depth + 1)
+        if found.by:
+            reader.read_group(Place(item, found.keys), items)
+        elif found.parents:
+            for at, (name, keys) in enumerate(reversed(found.parents)):
+                place = Place(item.with_steps(f".{name}"), keys, cost=min(at, 1) / 2)
+                reader.read_item(place, [one[name] for one in items])
+        elif any(isinstance(one, list) for one in items):
+            reader.read(Place(item, found.keys), items)
+        else:
+            reader.read_item(Place(item, found.keys), items)
+        walked = [keys for _, keys in found.parents] or [found.keys]
+        inner = scope.enter(reader, parents, walked)
+        for place, nodes, is_list in list(self._list_joins(inner, len(reader.columns), len(reader.lists))):
+            reader.read_matches(place, nodes) if is_list else reader.read_item(place, nodes)
+        return scope.enter(reader, parents, walked)
+
+    def _list_joins(self, scope: Scope, columns: int, lists: int) -> Iterator[tuple[Place, list[Any], bool]]:
+        """The items of other lists that a field of the item names by their key. The scope has so many `columns` and
+        `lists` of its own."""
+        own = [column for column in scope.columns[:columns] if column.cost < 0.2][:30]
+        for other in (found for found in scope.lists[lists:] if not found.is_single and found.cost < 1):
+            first = other.items[0]
+            for key in (key for key in keys_of(first[:20]) if field_step(key.lstrip("@"), "").startswith(".")):
+                known = {text_of(single_of(item, (key,), self._source)) for item in first} - {""}
+                name = Name((*other.keys, key), self._source.format)
+                for column in own if len(known) > 1 else ():
+                    is_key = column.name.resembles(name) and column.name.has("id", "article", "code", *name.all)
+                    if is_key and text_of(column.values[0]) in known and not name.has("quantity", "amount", "price"):
+                        matches = _find_matches(other.items, key, column, scope)
+                        ref = other.ref.with_steps(f"[{key}={column.text}]")
+                        place = Place(ref, other.keys, cost=0.7, is_local=True)
+                        if any(len(items) > 1 for items in matches):
+                            yield place, matches, True
+                        else:
+                            yield place, [items[0] if items else ABSENT for items in matches], False
+
+    def _add_totals(self, pending: _Pending, path: Keys, lists: Sequence[Sequence[Any]], item: Node) -> None:
+        """Adds the sums of the numbers in a list that the map makes."""
+        made = Ref("made", pending.scope.depth, made=path)
+        for below, node in islice(walk(item), 100) if isinstance(item, Fields) else ():
+            if "[]" in below or not isinstance(node, (Rule, Gap)):
+                continue
+            values = [[single_of(one, below, self._wanted) for one in items] for items in lists]
+            if all(PLAIN_NUMBER.fullmatch(text_of(value)) or value is ABSENT for items in values for value in items):
+                sums = [sum(number_of(value) or 0 for value in items if has_value(value)) for items in values]
+                steps = (field_step(key, self._wanted.format) for key in below if key != "#text")
+                expression = compose("{}.sum()", made.with_steps("[*]", *steps))
+                field = format_path((*path, "[]", *below), self._wanted.format)
+                doubt = f"it adds up {field}, which is a guess" if isinstance(node, Rule) and node.doubt else ""
+                name = Name((*path, *below), self._wanted.format, ("total",))
+                pending.totals.append(
+                    Column(expression=expression, values=sums, name=name, cost=0.9, doubt=doubt, is_derived=True)
+                )
+                if isinstance(node, Gap):
+                    pending.open_totals[expression[:1]] = field
+
+
+def _start_of_map(path: Keys, pending: _Pending) -> int:
+    """The length of the part of a path that leads to the map of a scope."""
+    items = [at + 1 for at, key in enumerate(path) if key == "[]"]
+    return items[pending.scope.depth - 1] if pending.scope.depth else 0
+
+
+def _find_matches(lists: Any, key: str, column: Column, scope: Scope) -> list[list[Any]]:
+    indexes: dict[int, dict[str, list[Any]]] = {}
+    matches = []
+    for case in range(scope.size):
+        items = lists[case]
+        if id(items) not in indexes:
+            indexes[id(items)] = index = {}
+            for item in items:
+                index.setdefault(text_of(single_of(item, (key,), scope.source)), []).append(item)
+        matches.append(indexes[id(items)].get(text_of(column.values[case]), []))
+    return matches
+
+
+def _unless_open(node: Rule | Gap, pending: _Pending) -> Rule | Gap:
+    """A gap in the place of a rule that adds up a gap."""
+    for ref in refs_of(node.expression) if isinstance(node, Rule) else ():
+        if field := pending.open_totals.get((ref,)):
+            return Gap(f"it adds up {field}, which has no rule yet", hint=getattr(node, "expression", ()))
+    return node
+
+
+def _with_doubts_of_lists(node: Node) -> Node:
+    """A list with a rule for each item can have other items next time, unless each comes from its own field."""
+    if isinstance(node, Fields):
+        return Fields({key: _with_doubts_of_lists(child) for key, child in node.fields.items()})
+    if not isinstance(node, Listed):
+        return node
+    items = [_with_doubts_of_lists(item) for item in node.items]
+    for item in items:
+        rules = [below for _, below in walk(item) if isinstance(below, Rule)]
+        steps = [step for rule in rules for ref in refs_of(rule.expression) for step in ref.steps]
+        is_read = bool(steps) or any(isinstance(below, Each) for _, below in walk(item))
+        is_from_list = any(rule.doubt and "[" in spell(rule.expression).replace('["', "") for rule in rules)
+        if not is_read or is_from_list:
+            return Listed(items, "its number of items is taken for a constant")
+    return Listed(items)

@@ -1,0 +1,333 @@
+"""Candidates for numbers: conversions, formats, sums, counts, positions and arithmetic."""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Iterator, Sequence
+from decimal import ROUND_HALF_UP, Decimal
+from functools import cache, partial
+from itertools import combinations, islice, permutations, product
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.expressions.file_numbers import Mark
+from esb.features.new_map.expression import Ref, compose, literal, with_variables
+from esb.features.new_map.names import Name
+from esb.features.new_map.scopes import (
+    Column,
+    Computed,
+    Keys,
+    Place,
+    Reader,
+    Scope,
+    SourceList,
+    as_items,
+    child_of,
+    single_of,
+)
+from esb.features.new_map.terms import Term, Wanted
+from esb.features.new_map.values import ABSENT, find_decimal_mark, has_value, is_number, number_of, places_of, text_of
+
+_MAX_OPERANDS: Final = 16
+_SCALES: Final = (10, 100, 1000, 60)
+_DEBIT_WORDS: Final = frozenset(("dbit", "debit", "d", "dr", "db", "s", "soll", "-"))
+_GROUPED: Final = re.compile(r"-?\d{1,3}(?:([.,' \u00a0\u202f’])\d{3})+")
+_OPERATORS: Final = {"*": operator.mul, "+": operator.add, "-": operator.sub, "/": operator.truediv}
+
+
+def read_numbers(column: Column, scope: Scope) -> Iterator[Term]:
+    """The ways to read a column as numbers, the most probable first. A text such as 1.234 has two."""
+    values = scope.probe(column)
+    if values and all(map(is_number, values)):
+        yield Term.of(column)
+        return
+    usual = find_decimal_mark(values) or scope.source.decimal_mark or "."
+    marks: tuple[Mark, Mark] = (",", ".") if usual == "," else (".", ",")
+    readings = [[number_of(value, mark) for value in values] for mark in marks]
+    for at, mark in enumerate(marks):
+        if values and None not in readings[at] and (at == 0 or readings[0] != readings[1]):
+            is_plain = mark == "." and all(re.fullmatch(r"[-+ \d.]+\d", f" {text_of(value)}") for value in values)
+            is_of_file = scope.source.format == "csv" and scope.source.decimal_mark == ","
+            is_implied = mark == "," if is_of_file else is_plain
+            template = "decimal({})" if is_implied else f'decimal({{}}, "{mark}")'
+            yield Term.of(column).then(template, partial(_require_number, mark=mark), cost=0.1 + at)
+
+
+def _require_number(value: Any, mark: Mark) -> Decimal:
+    number = number_of(value, mark)
+    if number is None:
+        raise ValueError(value)
+    return number
+
+
+def _round(number: Any, places: int) -> Decimal:
+    return Decimal(number).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP)
+
+
+class NumberShape:
+    """How a wanted field writes its numbers. `numbers` is empty if it has other values."""
+
+    def __init__(self, wanted: Wanted) -> None:
+        self._wanted = wanted
+        values = wanted.distinct
+        self._mark: Mark = find_decimal_mark(values) or wanted.side.decimal_mark or "."
+        numbers = [number_of(value, self._mark) for value in values]
+        self.numbers: Final = [] if None in numbers else [number for number in numbers if number is not None]
+        self._places = {places_of(number) for number in self.numbers}
+
+    def write(self, term: Term, *, is_exact: bool = True) -> Iterator[Term]:
+        """The ways to write a number as the field has it, the most probable first. A result that `is_exact` has no
+        more places than its operands."""
+        places = max(self._places)
+        is_fixed = len(self._places) == 1 and places > 0
+        plain = term.then("string({})", text_of) if self._wanted.needs_text else term
+        if is_exact:
+            yield plain
+        if self._wanted.needs_number:
+            if not is_exact and not (is_fixed and places > 1) and not (places == 2 and self._is_money):
+                yield term
+            for digits in dict.fromkeys((places, 2)):
+                yield term.then("round({}, {})", partial(_round, places=digits), str(digits), cost=0.3)
+            return
+        if not is_fixed:
+            yield self._format(term, min(self._places), max(places, 3))
+        yield self._format(term, min(self._places), places)
+
+    @property
+    def _is_money(self) -> bool:
+        return self._wanted.name.has("amount", "price", "charge")
+
+    def _format(self, term: Term, least: int, most: int) -> Term:
+        texts = [text_of(value) for value in self._wanted.distinct]
+        wholes = [text.partition(self._mark)[0].strip("-+") for text in texts]
+        between = next((found[1] for whole in wholes if (found := _GROUPED.fullmatch(whole))), "")
+        width = max((len(whole) for whole in wholes if whole.startswith("0")), default=1)
+        pattern = ("#,##0" if between else "0" * width) + ("." if most else "") + "0" * least + "#" * (most - least)
+        is_minus_last = any(text.endswith("-") for text in texts)
+        arguments = [f"{pattern};{pattern}-" if is_minus_last else pattern]
+        if between not in ("", ",", "."):
+            arguments += [self._mark, between]
+        elif self._mark == ",":
+            arguments.append(",")
+
+        def write(value: Any) -> str:
+            number = _round(value, most)
+            whole, _, fraction = f"{abs(number):{',' if between else ''}f}".partition(".")
+            fraction = fraction.rstrip("0").ljust(least, "0")
+            text = whole.zfill(width).replace(",", between) + (self._mark + fraction if fraction else "")
+            return text if number >= 0 else f"{text}-" if is_minus_last else f"-{text}"
+
+        return term.then("formatNumber({}, {})", write, ", ".join(map(literal, arguments)), cost=0.4)
+
+
+def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
+    """The number of a column as the field writes it, also in another unit."""
+    for number in read_numbers(column, scope) if shape.numbers else ():
+        values = scope.probe(column)
+        is_whole = all(isinstance(value, str) and value.isdigit() and len(value) < 19 for value in values)
+        if is_whole and (wanted.name.has("id", "position") or not wanted.needs_number):
+            whole = Term.of(column).then("int({})", int, cost=0.05)
+            if wanted.needs_number or any(value.startswith("0") for value in values):
+                yield whole.then("string({})", str) if wanted.needs_text else whole
+        yield from shape.write(number, is_exact=not wanted.has_fixed_places(scope.source))
+        if is_whole and column.name.has("position") and wanted.name.has("position", "line", "id"):
+            yield from shape.write(Term.of(column).then("int({}) * 10", lambda text: int(text) * 10))
+        for scale in () if column.is_derived else _SCALES:
+            for sign in "*/":
+                scaled = number.then(f"{{}} {sign} {scale}", partial(_apply, sign, Decimal(scale)), cost=1)
+                yield from shape.write(replace(scaled, needs=4), is_exact=False)
+
+
+def _apply(sign: str, right: Decimal, left: Any) -> Any:
+    return _OPERATORS[sign](Decimal(left), right)
+
+
+def list_positions(wanted: Wanted, shape: NumberShape, scope: Scope, index: Column) -> Iterator[Term]:
+    """The position of an item, counted from 0 or 1, or in steps."""
+    if not shape.numbers or shape.numbers[0] != int(shape.numbers[0]) or index.values[wanted.probes[0]] is ABSENT:
+        return
+    first, at = int(shape.numbers[0]), index.values[wanted.probes[0]]
+    step, rest = divmod(first, at + 1)
+    term = replace(Term.of(index), cost=0.6)
+    if first == at:
+        yield from shape.write(term)
+    elif step == 1 and not rest:
+        yield from shape.write(term.then("{} + 1", lambda value: value + 1))
+    elif step in (5, 10, 100, 1000, 10000) and not rest:
+        stepped = term.then(f"({{}} + 1) * {step}", lambda value: (value + 1) * step, cost=0.8)
+        yield from shape.write(stepped.doubted("" if len(shape.numbers) > 1 else "the samples have one position"))
+
+
+def list_operands(scope: Scope, columns: Sequence[Column], most: int = _MAX_OPERANDS) -> list[Term]:
+    """The nearest columns that are numbers and no identifiers."""
+    amounts = (column for column in columns if not column.name.has("position", "zip", "date", "phone"))
+    numbers = (next(read_numbers(column, scope), None) for column in sorted(amounts, key=lambda column: column.cost))
+    return list(islice(filter(None, numbers), most))
+
+
+def combine(template: str, compute: Callable[..., Any], *terms: Term, cost: float = 1) -> Term:
+    """A calculation with terms of one source each."""
+
+    def calculate(*values: Any) -> Any:
+        return compute(*(Decimal(term.compute(value)) for term, value in zip(terms, values, strict=True)))
+
+    return Term(
+        expression=compose(template, *(term.expression for term in terms)), compute=calculate, needs=2 + len(terms),
+        sources=tuple(term.sources[0] for term in terms), takes_blanks=any(term.takes_blanks for term in terms),
+        cost=cost + sum(term.cost for term in terms) + 1.5 * _is_total(*terms),
+    )  # fmt: skip
+
+
+def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands: Sequence[Term]) -> Iterator[Term]:
+    """One step of arithmetic, a sign, or a price with a discount."""
+    if not shape.numbers:
+        return
+    neutral = [term for term in operands if all(term.result(case) in (0, 1) for case in wanted.filled)]
+    operands = [term for term in operands if term not in neutral]
+    for one, price in product(neutral, operands) if wanted.name.has("amount") else ():
+        if one.sources[0].name.has("quantity") and price.sources[0].name.has("price") and not _is_total(one, price):
+            yield from shape.write(replace(combine("{} * {}", operator.mul, one, price), needs=0), is_exact=False)
+    for sign, pairs in (("*", combinations), ("+", combinations), ("-", permutations), ("/", permutations)):
+        for left, right in pairs(operands, 2):
+            term = combine(f"{{}} {sign} {{}}", _OPERATORS[sign], left, right, cost=1 + "*+-/".index(sign) / 4)
+            yield from shape.write(term, is_exact=sign in "+-")
+    for operand in operands:
+        yield from shape.write(operand.then("-{}", operator.neg, cost=1))
+        yield from shape.write(operand.then("math.abs({})", abs, cost=1.5))
+        for term in (*_list_signs(operand, shape, scope, wanted), *_list_factors(operand, shape, wanted)):
+            yield from shape.write(term, is_exact=len(term.sources) > 1)
+    for term in _list_discounts(operands[:8]):
+        yield from shape.write(term, is_exact=False)
+
+
+def _is_total(*terms: Term) -> bool:
+    return any(term.sources[0].is_derived for term in terms)
+
+
+def _list_discounts(operands: Sequence[Term]) -> Iterator[Term]:
+    for rate in operands:
+        or_zero = replace(
+            rate, expression=compose("default({}, 0)", rate.expression), takes_blanks=True,
+            compute=partial(_or_zero, rate.compute),
+        )  # fmt: skip
+        others = [operand for operand in operands if operand is not rate]
+        for left, right in combinations(others, 2):
+            yield combine("{} * {} * (100 - {}) / 100", lambda a, b, c: a * b * (100 - c) / 100, left, right, or_zero)
+            yield combine("{} * {} - {}", lambda a, b, c: a * b - c, left, right, or_zero, cost=2)
+            yield combine("{} * {} / {}", lambda a, b, c: a * b / c, left, right, rate, cost=2)
+        for base in others:
+            yield combine("{} * {} / 100", lambda a, b: a * b / 100, base, rate, cost=2)
+            yield combine("{} * (100 + {}) / 100", lambda a, b: a * (100 + b) / 100, base, or_zero, cost=2)
+            yield combine("{} * (100 - {}) / 100", lambda a, b: a * (100 - b) / 100, base, or_zero, cost=2)
+
+
+def _or_zero(compute: Callable[[Any], Any], value: Any) -> Any:
+    return compute(value) if has_value(value) else 0
+
+
+def _list_factors(operand: Term, shape: NumberShape, wanted: Wanted) -> Iterator[Term]:
+    """A constant factor, such as that of a tax."""
+    base = operand.result(wanted.probes[0])
+    if is_number(base) and base and wanted.evidence >= 4:
+        factor = _round(shape.numbers[0] / base, 2).normalize()
+        if 0 < factor < 3 and factor != 1 and (len(shape.numbers) > 1 or _round(base * factor, 2) == shape.numbers[0]):
+            term = operand.then(f"{{}} * {factor:f}", partial(_apply, "*", factor), cost=3)
+            yield term.doubted("" if len(shape.numbers) > 2 else f"the factor {factor:f} is not in the samples")
+
+
+def _list_signs(operand: Term, shape: NumberShape, scope: Scope, wanted: Wanted) -> Iterator[Term]:
+    """An amount whose sign follows from a code, such as that for debit."""
+    negative = next((case for case, number in zip(wanted.probes, shape.numbers, strict=True) if number < 0), None)
+    if negative is None or operand.result(negative) != -shape.numbers[wanted.probes.index(negative)]:
+        return
+    for column in scope.columns:
+        code = column.values[negative]
+        if has_value(code) and len(text_of(code)) <= 12 and column is not operand.sources[0]:
+            is_known = text_of(code).lower() in _DEBIT_WORDS and any(number > 0 for number in shape.numbers)
+            yield Term(
+                expression=compose("{} * ({} == {} ? -1 : 1)", operand.expression, column.expression, literal(code)),
+                sources=(operand.sources[0], column), compute=partial(_with_sign, operand.compute, code),
+                cost=1 if is_known else 4, doubt="" if is_known else f"the sign is taken from {column.text}",
+            )  # fmt: skip
+
+
+def _with_sign(compute: Callable[[Any], Any], negative: Any, amount: Any, code: Any) -> Any:
+    return -compute(amount) if code == negative else compute(amount)
+
+
+def list_totals(scope: Scope) -> Iterator[Column]:
+    """The count of each list, and the sums of its fields and of their products."""
+    for found in scope.lists:
+        if not found.is_single:
+            yield from _list_totals_of(found, scope, 0)
+
+
+def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Column]:
+    doubt = found.doubt or (f"only the items of {found.ref.steps[-1]} count" if found.is_selection else "")
+    cost, depth = found.cost + 0.4 + level + found.is_selection, scope.depth + 1
+
+    def total(template: str, term: Term | None, compute: Callable[[int], Any], name: Name, more: float = 0) -> Column:
+        inner = () if term is None else (with_variables(term.expression, depth, "x"),)
+        return Column(
+            expression=compose(template, found.ref, *inner), values=Computed(cache(compute)), name=name, doubt=doubt,
+            keys=found.keys, cost=cost + more, is_derived=True, is_local=found.is_local,
+        )  # fmt: skip
+
+    yield total("size({})", None, lambda case: len(found.items[case]), Name(found.keys, "", ("count", "id", "total")))
+    items = list(islice((item for case in scope.probes for item in found.items[case]), 40))
+    reader = Reader(scope.source).read_item(Place(Ref("item", depth), found.keys), items)
+    plain = [column for column in reader.columns if column.cost < 0.2]
+    operands = list_operands(Scope(scope.source, depth, len(items), plain, ()), plain, 8)
+    for term in (*operands, *(combine("{} * {}", operator.mul, *pair) for pair in combinations(operands, 2))):
+        results = cache(partial(_results_of, term, found, scope))
+        name = Name(term.sources[-1].keys, scope.source.format, ("total",))
+        ref = term.sources[0].expression[0]
+        if len(term.sources) == 1 and isinstance(ref, Ref) and '"' not in str(term.expression[-1]):
+            steps = found.ref.steps[-1:] != ("[*]",)
+            short = compose("{}.sum()", found.ref.with_steps(*["[*]"] * steps, *ref.steps))
+            yield replace(total("{}", None, partial(_reduce, sum, results), name), expression=short)
+            for word, function in (("min", min), ("max", max)):
+                extreme = total(f"{{}}.map(x, {{}}).{word}()", term, partial(_reduce, function, results), name, 2)
+                yield replace(extreme, name=Name(term.sources[0].keys, scope.source.format, (word,)))
+        else:
+            yield total("{}.map(x, {}).sum()", term, partial(_reduce, sum, results), name, len(term.sources) - 1)
+    for inner in reader.lists if level < 2 else ():
+        if not inner.is_single and inner.cost < 0.2:
+            yield from _list_totals_of(flatten(found, inner, scope), scope, level + 1)
+
+
+def flatten(outer: SourceList, inner: SourceList, scope: Scope) -> SourceList:
+    """The items of a list in all items of another one."""
+    path = inner.keys[len(outer.keys) :]
+
+    def items_of(case: int) -> list[Any]:
+        return [found for item in outer.items[case] for found in items_at(item, path, scope)]
+
+    ref = outer.ref.with_steps(*["[*]"] * (outer.ref.steps[-1:] != ("[*]",)), *inner.ref.steps, "[*]")
+    return replace(outer, ref=ref, keys=inner.keys, items=Computed(cache(items_of)), is_single=False)
+
+
+def items_at(node: Any, path: Keys, scope: Scope) -> Sequence[Any]:
+    """The items of the list at a path."""
+    for key in path:
+        node = child_of(node, key, scope.source)
+    return as_items(node)
+
+
+def _results_of(term: Term, found: SourceList, scope: Scope, case: int) -> list[Any] | None:
+    """The results of a term for the items of a case; None if one fails."""
+    paths = [column.keys[len(found.keys) :] for column in term.sources]
+    rows = ([single_of(item, path, scope.source) for path in paths] for item in found.items[case])
+    try:
+        return [term.compute(*row) for row in rows if len(row) > 1 or has_value(row[0])]
+    except (ValueError, TypeError, ArithmeticError):
+        return None
+
+
+def _reduce(function: Callable[[Any], Any], results: Callable[[int], list[Any] | None], case: int) -> Any:
+    values = results(case)
+    if values is None or not all(map(is_number, values)) or (not values and function is not sum):
+        return ABSENT
+    return function(values)

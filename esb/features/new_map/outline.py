@@ -1,0 +1,105 @@
+"""The maps as a tree that has the shape of the wanted document. A path has `[]` for the items of a list."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from esb.features.new_map.expression import Expression
+from esb.features.new_map.names import local_name
+from esb.features.new_map.scopes import Keys
+from esb.features.new_map.values import ABSENT
+
+
+class CodeSource(Struct, frozen=True):
+    """A field that may be the key of a lookup table, with the wanted value for each of its values. `template` is the
+    rule, with `{}` for the call of `lookup`."""
+
+    expression: Expression
+    rows: Sequence[tuple[str, str]]
+    template: str = "{}"
+
+
+class Rule(Struct, frozen=True):
+    """The rule of a field. With a `doubt` it is a GUESS. A `constant` is the value of the expression."""
+
+    expression: Expression
+    doubt: str = ""
+    constant: Any = ABSENT
+    codes: Sequence[CodeSource] = ()
+    is_optional: bool = False
+
+
+class Gap(Struct, frozen=True):
+    """A field without a rule. `hint` is the rule that it can have when other gaps are closed."""
+
+    reason: str
+    codes: Sequence[CodeSource] = ()
+    hint: Expression = ()
+
+
+class Fields(Struct, frozen=True):
+    """An object."""
+
+    fields: dict[str, Node]
+
+
+class Each(Struct, frozen=True):
+    """A list with an item for each item of `items`, or for each group of them. `name` is that of the source's items."""
+
+    items: Expression
+    by: Sequence[Expression]
+    item: Node
+    name: str
+    doubt: str = ""
+
+
+class Listed(Struct, frozen=True):
+    """A list whose items have a rule each."""
+
+    items: Sequence[Node]
+    doubt: str = ""
+
+
+Node = Rule | Gap | Fields | Each | Listed
+
+
+def children_of(node: Node) -> Iterator[tuple[str, Node]]:
+    """The nodes directly below a node, each with its key in a path."""
+    if isinstance(node, Fields):
+        yield from node.fields.items()
+    elif isinstance(node, (Each, Listed)):
+        yield from (("[]", item) for item in ([node.item] if isinstance(node, Each) else node.items))
+
+
+def walk(node: Node, path: Keys = ()) -> Iterator[tuple[Keys, Node]]:
+    """A node and all nodes below it."""
+    yield path, node
+    for key, child in children_of(node):
+        yield from walk(child, (*path, key))
+
+
+def without_lists(path: Keys) -> Keys:
+    return tuple(key for key in path if key != "[]")
+
+
+def with_gaps(node: Node, reasons: Mapping[Keys, str], path: Keys = ()) -> Node:
+    """The tree with a gap at each of these paths, which have no `[]`."""
+    if path in reasons and (path or not isinstance(node, (Each, Listed, Fields))) and not isinstance(node, Gap):
+        return Gap(reasons[path])
+    match node:
+        case Fields(fields):
+            return Fields({key: with_gaps(child, reasons, (*path, key)) for key, child in fields.items()})
+        case Each():
+            return Each(node.items, node.by, with_gaps(node.item, reasons, path), node.name, node.doubt)
+        case Listed():
+            return Listed([with_gaps(item, reasons, path) for item in node.items], node.doubt)
+    return node
+
+
+def format_path(path: Keys, form: str) -> str:
+    """A path as a mark names it: `lines[].unit`."""
+    names = (local_name(key) if form == "xml" else key for key in path if key != "#text" or form != "xml")
+    return "".join(name if name == "[]" else f".{name}" for name in names).removeprefix("[].").removeprefix(".") or "[]"

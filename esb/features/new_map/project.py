@@ -1,0 +1,75 @@
+"""The files that a suggestion adds to a project: the route with its maps, the tables of its lookups, and its tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, count
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from esb.config.model import Config
+from esb.config.toml.writer import format_value
+from esb.features.new_map.samples import Sample
+
+if TYPE_CHECKING:
+    from esb.features.new_map.suggestion import Suggestion
+
+NEW_PROJECT: Final = """\
+# What this bus does. Edit it, then `esb check`, `esb test`, `esb apply`. Every key: esb docs configuration.
+esb = 2
+
+[bus]
+admin = "local"  # the web page, on this machine only: esb page
+time_zone = "{time_zone}"
+
+[defaults]
+owner = "you@example.org"  # who is responsible
+"""
+_MAX_NAME_CHARS: Final = 44
+
+
+def list_files(
+    config: Config, name: str, pairs: Sequence[tuple[Sample, Sample]], suggestion: Suggestion
+) -> dict[Path, bytes]:
+    """The content of each file, the configuration first. All other files are new."""
+    folder = config.file.parent
+    target = _free_name(f"{name[: _MAX_NAME_CHARS - 4]}-out", config.targets.__contains__)
+    tests = _free_name(name, lambda one: any(Path(folder, "tests", one + end).exists() for end in ("", ".toml")))
+    old = config.file_texts[config.file.name]
+    owner = "" if config.defaults.owner else 'owner = "you@example.org"\n'
+    sections = [
+        f'[route.{name}]\n{owner}from = {{ file = "in/{name}", done = "in/{name}/done" }}\n'
+        f'do = {suggestion.steps_text}\nto = ["{target}"]\n',
+        f'[target.{target}]\nfile = "out/{name}"\nname = "{{message.id}}.{pairs[0][1].format}"\n',
+        suggestion.maps,
+        *(offer.section for offer in suggestion.lookups),
+    ]
+    added = "\n\n" + "\n".join(sections)
+    files = {config.file: (old.rstrip() + (added.replace("\n", "\r\n") if "\r\n" in old else added)).encode()}
+    files |= {folder / "lookups" / offer.file: offer.keys[0].csv.encode() for offer in suggestion.lookups}
+    files |= {folder / "tests" / path: content for path, content in _list_tests(name, target, tests, pairs, suggestion)}
+    return files
+
+
+def _free_name(wish: str, is_taken: Callable[[str], bool]) -> str:
+    return next(name for name in chain([wish], (f"{wish}-{number}" for number in count(2))) if not is_taken(name))
+
+
+def _list_tests(
+    route: str, target: str, folder: str, pairs: Sequence[tuple[Sample, Sample]], suggestion: Suggestion
+) -> Iterator[tuple[str, bytes]]:
+    """The samples and a test for each pair. With gaps in the maps, a test expects the sample without those fields."""
+    has_gaps = any(mark.kind == "GAP" for mark in suggestion.marks)
+    tests = []
+    for at, ((source, wanted), result) in enumerate(zip(pairs, suggestion.results, strict=True), 1):
+        number = str(at) if at > 1 else ""
+        given, whole = f"{folder}/from{number}.{source.format}", f"{folder}/want{number}.{wanted.format}"
+        expected = f"{folder}/want{number}-without-gaps.{wanted.format}" if has_gaps else whole
+        yield from {given: source.content, expected: result, whole: wanted.content}.items()
+        title = f"{route}: {source.name} becomes {wanted.name}{', apart from the gaps' if has_gaps else ''}"
+        note = f'# When the gaps are closed, expect the whole sample: file = "{whole}"\n' if has_gaps else ""
+        tests.append(
+            f'[[test]]\nname = {format_value(title + (f" (pair {at})" if number else ""))}\nroute = "{route}"\n'
+            f'given = {{ file = "{given}" }}\n{note}expect.bodies.{target} = {{ file = "{expected}" }}\n'
+        )
+    yield f"{folder}.toml", "\n".join(tests).encode()

@@ -1,0 +1,221 @@
+"""Reads a sample with the bus's codecs, and finds the options of its `read` or `write` step."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import PurePath
+from typing import Any, Final
+
+from lxml import etree
+from msgspec import Struct
+
+from esb.config.sections.csv_file import find_delimiter
+from esb.errors import EsbError
+from esb.expressions.file_numbers import Mark
+from esb.features.new_map.values import PLAIN_NUMBER, find_decimal_mark, has_value, is_number, leaves_of
+from esb.message.encoding_advice import is_plausible
+from esb.plugin.codecs import Codec
+
+FORMATS: Final = ("xml", "json", "csv", "xlsx", "hl7")
+MAX_SAMPLE_BYTES: Final = 10_000_000
+MAX_LEVELS: Final = 40
+_ENDINGS: Final = {**{name: name for name in FORMATS}, "tsv": "csv", "xlsm": "xlsx"}
+_DEFAULT_PREFIX: Final = "esb-default"
+_XSI: Final = "http://www.w3.org/2001/XMLSchema-instance"
+_DATE_CELL: Final = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d)?")
+_HL7_NOTES: Final = ("at", "spelling", "segment")
+"""Keys of an HL7 tree that are no fields."""
+
+MakeCodec = Callable[[str, Mapping[str, Any]], Codec]
+
+
+class UnusableSample(Exception):
+    """No map can be made from a sample. The text names the sample and the cause."""
+
+
+class Sample(Struct, frozen=True):
+    """A document. `format` is one of `FORMATS`; `name` stands for it in reasons and errors."""
+
+    content: bytes
+    format: str
+    name: str = "the sample"
+
+
+class Side(Struct, frozen=True, kw_only=True):
+    """The samples of the senders, or those of the receiver. `options` are those with which they were read."""
+
+    format: str
+    name: str
+    trees: Sequence[Any]
+    options: Mapping[str, Any]
+    decimal_mark: Mark
+
+    @property
+    def has_types(self) -> bool:
+        """Whether the format tells numbers from texts."""
+        return self.format in ("json", "xlsx")
+
+    @property
+    def has_rows(self) -> bool:
+        return self.format in ("csv", "xlsx")
+
+    @property
+    def hides_lists(self) -> bool:
+        """Whether a list of one item looks like a single value."""
+        return self.format in ("xml", "hl7")
+
+    @property
+    def text_key(self) -> str:
+        """The key that has the value of a field if that field has parts too."""
+        return {"xml": "#text", "hl7": "1"}.get(self.format, "")
+
+
+def detect_format(name: str, content: bytes) -> str:
+    """The format by the ending of a file's name, else by its first bytes."""
+    if known := _ENDINGS.get(PurePath(name).suffix.lower().removeprefix(".")):
+        return known
+    start = content[:200].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xff\xfe\x0b \t\r\n")
+    signs = {b"<": "xml", b"{": "json", b"[": "json", b"PK\x03": "xlsx", b"MSH|": "hl7", b"FHS|": "hl7", b"BHS|": "hl7"}
+    return next((form for sign, form in signs.items() if start.startswith(sign)), "csv")
+
+
+def read_side(samples: Sequence[Sample], make_codec: MakeCodec, *, is_wanted: bool) -> Side:
+    """Reads all samples of one side with the same options. Raises UnusableSample."""
+    first = samples[0]
+    for sample in samples:
+        _check_sample(sample, first)
+    options = _find_options(samples, is_wanted)
+    trees = [read_tree(sample, options, make_codec, is_wanted=is_wanted) for sample in samples]
+    mark = find_decimal_mark(leaf for tree in trees for leaf in leaves_of(tree, 2000))
+    return Side(format=first.format, name=first.name, trees=trees, options=options, decimal_mark=mark)
+
+
+def _check_sample(sample: Sample, first: Sample) -> None:
+    if sample.format not in FORMATS:
+        raise UnusableSample(f"{sample.name}: a sample is {', '.join(FORMATS)}, not {sample.format}")
+    if sample.format != first.format:
+        raise UnusableSample(f"{sample.name} is {sample.format}, but {first.name} is {first.format}")
+    if len(sample.content) > MAX_SAMPLE_BYTES:
+        raise UnusableSample(f"{sample.name} has over {MAX_SAMPLE_BYTES // 10**6} MB; a few items of each list suffice")
+    if not sample.content.strip():
+        raise UnusableSample(f"{sample.name} is empty")
+
+
+def read_tree(sample: Sample, options: Mapping[str, Any], make_codec: MakeCodec, *, is_wanted: bool) -> Any:
+    """The tree of a sample, without the keys that are no fields. A wanted table is the list of its rows."""
+    try:
+        tree = make_codec(sample.format, options).decode(sample.content).tree
+    except EsbError as error:
+        raise UnusableSample(f"{sample.name} cannot be read as {sample.format}: {error.code} {error}") from error
+    if sample.format == "hl7" and "messages" in tree:
+        raise UnusableSample(f"{sample.name} has several messages or an envelope; give one message as the sample")
+    if sample.format == "hl7" and is_wanted:
+        tree["MSH"] = {key: value for key, value in tree["MSH"].items() if key not in ("1", "2")}
+    tree = _tidy(tree, sample, is_wanted, 0)
+    if next(leaves_of(tree), None) is None:
+        raise UnusableSample(f"{sample.name} has no values")
+    return tree["rows"] if is_wanted and sample.format in ("csv", "xlsx") else tree
+
+
+def _tidy(tree: Any, sample: Sample, is_wanted: bool, level: int) -> Any:
+    if level > MAX_LEVELS:
+        raise UnusableSample(f"{sample.name} has over {MAX_LEVELS} levels")
+    is_hl7 = sample.format == "hl7"
+    if isinstance(tree, list):
+        items = [_tidy(item, sample, is_wanted, level + 1) for item in tree]
+        return items[0] if is_hl7 and is_wanted and len(items) == 1 else items
+    if not isinstance(tree, dict) or sample.format in ("csv", "xlsx"):
+        return tree
+    return {
+        key.removeprefix(f"{_DEFAULT_PREFIX}:"): _tidy(value, sample, is_wanted, level + 1)
+        for key, value in tree.items()
+        if not (is_hl7 and (key in _HL7_NOTES or value == []))
+    }
+
+
+def _find_options(samples: Sequence[Sample], is_wanted: bool) -> dict[str, Any]:
+    match samples[0].format:
+        case "csv":
+            encoding = next(filter(None, map(_find_encoding, samples)), "")
+            start = samples[0].content[:65_536].decode(encoding or "utf-8", "replace").encode()
+            delimiter = find_delimiter(start, ())
+            return ({"delimiter": delimiter} if delimiter != "," else {}) | ({"encoding": encoding} if encoding else {})
+        case "hl7":
+            has_orders = any(re.search(rb"[\r\n](OBR|ORC)\|", sample.content) for sample in samples)
+            return {"groups": True} if has_orders else {}
+        case "xml" if is_wanted:
+            namespaces = _find_namespaces(samples)
+            return {"prefixes": True, "namespaces": namespaces} if namespaces else {}
+    return {}
+
+
+def _find_encoding(sample: Sample) -> str:
+    """The encoding of a CSV file; "" for UTF-8, and for one that the reader must refuse."""
+    if sample.content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return "utf-16"
+    try:
+        sample.content.decode()
+    except UnicodeDecodeError:
+        return "windows-1252" if is_plausible(sample.content, "windows-1252") else ""
+    return ""
+
+
+def _find_namespaces(samples: Sequence[Sample]) -> dict[str, str]:
+    """A prefix for each namespace: its own, unless another namespace has that too."""
+    parser = etree.XMLParser(resolve_entities=False, no_network=True, recover=True)
+    prefixes: dict[str, str] = {}
+    for sample in samples:
+        try:
+            elements = list(etree.fromstring(sample.content, parser).iter(etree.Element))
+        except (etree.XMLSyntaxError, AttributeError):  # the codec names the fault
+            continue
+        default = _DEFAULT_PREFIX if all(element.tag.startswith("{") for element in elements) else "ns"
+        for prefix, uri in dict.fromkeys(pair for element in elements for pair in element.nsmap.items()):
+            if uri and uri not in prefixes and uri != _XSI:
+                wanted = prefix or default
+                prefixes[uri] = f"ns{len(prefixes)}" if wanted in prefixes.values() else wanted
+    return {prefix: uri for uri, prefix in prefixes.items()}
+
+
+def make_read_step(source: Side) -> dict[str, Any]:
+    """The step that reads documents like the samples."""
+    is_unclear = source.decimal_mark == "," or (source.decimal_mark and "delimiter" in source.options)
+    mark = {"decimal": source.decimal_mark} if source.format == "csv" and is_unclear else {}
+    return {"read": source.format, **source.options, **mark}
+
+
+def make_write_step(wanted: Side, first: Sample, *, needs_columns: bool, may_be_null: bool) -> dict[str, Any]:
+    """The step that writes documents like the samples."""
+    step: dict[str, Any] = {"write": wanted.format}
+    if wanted.format == "xml":
+        if namespaces := wanted.options.get("namespaces"):
+            step["namespaces"] = {"default" if key == _DEFAULT_PREFIX else key: uri for key, uri in namespaces.items()}
+        if re.search(rb":nil\s*=", first.content):
+            step["nulls"] = "nil"
+        elif may_be_null:
+            step["nulls"] = "empty"
+    if wanted.format == "csv":
+        step |= wanted.options
+        step |= {"decimal": ","} if wanted.decimal_mark == "," else {}
+        step |= {"newline": "\n"} if b"\r" not in first.content else {}
+    if wanted.has_rows:
+        step |= {key: value for key, value in _column_options(wanted, needs_columns) if value}
+    return step
+
+
+def _column_options(wanted: Side, needs_columns: bool) -> Iterator[tuple[str, Any]]:
+    rows = [row for tree in wanted.trees for row in tree]
+    cells = {name: [row[name] for row in rows if has_value(row.get(name))] for name in rows[0]}
+    yield "columns", list(cells) if needs_columns else None
+    yield "text_columns", [name for name, values in cells.items() if _must_stay_text(wanted, values)]
+    dates = [name for name, values in cells.items() if values and all(_DATE_CELL.fullmatch(str(one)) for one in values)]
+    yield "types", dict.fromkeys(dates if wanted.format == "xlsx" else (), "date")
+
+
+def _must_stay_text(wanted: Side, values: Sequence[Any]) -> bool:
+    """Whether the writer would take the texts of a column for numbers."""
+    if wanted.format == "xlsx":
+        return not any(map(is_number, values)) and any(isinstance(text, str) and text.isdigit() for text in values)
+    return wanted.decimal_mark == "," and any("." in text and PLAIN_NUMBER.fullmatch(text) for text in values)

@@ -1,0 +1,374 @@
+"""The values that a map can read. A case is one use of the map: a sample, or an item of a list in a sample. A column
+has the value of one expression in all cases, so a rule is tested on all items of all samples at once."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.features.new_map.expression import Expression, Ref, field_step, literal, spell
+from esb.features.new_map.names import Name, is_line_name, is_list_in, words_of
+from esb.features.new_map.samples import Side, UnusableSample
+from esb.features.new_map.values import ABSENT, has_value, text_of
+
+MAX_COLUMNS: Final = 10_000
+_MAX_QUALIFIER_VALUES: Final = 80
+_MAX_POSITIONS: Final = 4
+_PROBED_ITEMS: Final = 200
+_SELECTOR_FIELD: Final = re.compile(r"@?[A-Za-z0-9_]+")
+_QUALIFIER_WORDS: Final = {"qualifier": 4, "type": 3, "code": 2, "system": 2, "name": 1, "id": 1, "label": 1}
+_FLAG_WORDS: Final = ("primary", "default", "main", "preferred")
+
+Keys = tuple[str, ...]
+
+
+class Computed:
+    """Values that are computed when they are read."""
+
+    def __init__(self, compute: Callable[[int], Any]) -> None:
+        self._compute = compute
+
+    def __getitem__(self, case: int) -> Any:
+        return self._compute(case)
+
+
+class Column(Struct, frozen=True, eq=False, kw_only=True):
+    """`keys` are the names on the way from the body. `cost` grows with the detours of the expression. `doubt` says why
+    the samples cannot prove it. A column that `is_local` cannot be read in the maps within."""
+
+    expression: Expression
+    values: Sequence[Any] | Computed
+    name: Name
+    keys: Keys = ()
+    cost: float = 0
+    doubt: str = ""
+    is_local: bool = False
+    has_attributes: bool = False
+    is_derived: bool = False
+    """It is no field, but a sum, a count or a position."""
+
+    @property
+    def text(self) -> str:
+        return spell(self.expression)
+
+
+class SourceList(Struct, frozen=True, eq=False, kw_only=True):
+    """The items of a path in each case. It `is_single` if no sample shows that the element can repeat, and
+    `is_selection` if a selector has chosen the items."""
+
+    ref: Ref
+    items: Sequence[Sequence[Any]] | Computed
+    keys: Keys
+    cost: float = 0
+    doubt: str = ""
+    is_local: bool = False
+    is_single: bool = False
+    is_selection: bool = False
+
+
+class Place(Struct, frozen=True):
+    """A path, and what is known of the way to it."""
+
+    ref: Ref
+    keys: Keys
+    cost: float = 0
+    doubt: str = ""
+    is_local: bool = False
+    labels: Keys = ()
+    """The values of its selectors, which count as names."""
+
+
+class Qualifier(Struct, frozen=True):
+    """A field that tells the items of a list apart."""
+
+    path: Keys
+    rank: float
+
+
+def child_of(node: Any, key: str, source: Side) -> Any:
+    """The field of a node. A single value is its own text."""
+    if isinstance(node, dict):
+        return node.get(key, ABSENT)
+    return node if key == source.text_key and not isinstance(node, list) else ABSENT
+
+
+def as_items(node: Any) -> Sequence[Any]:
+    """A node as `each` takes it."""
+    return node if isinstance(node, list) else [node] if has_value(node) else []
+
+
+def single_of(node: Any, path: Keys, source: Side) -> Any:
+    """The single value at a path without lists."""
+    for key in path:
+        node = child_of(node, key, source)
+    node = child_of(node, source.text_key, source) if isinstance(node, dict) and source.text_key else node
+    return ABSENT if isinstance(node, (dict, list)) else node
+
+
+def keys_of(nodes: Sequence[Any]) -> list[str]:
+    """The keys of all objects. A key that only later objects have follows the key before it."""
+    keys: list[str] = []
+    for shape in dict.fromkeys(tuple(node) for node in nodes if isinstance(node, dict)):
+        known = set(keys)
+        if not known:
+            keys = list(shape)
+        for at, key in enumerate(shape if known else ()):
+            if key not in known:
+                keys.insert(keys.index(shape[at - 1]) + 1 if at else 0, key)
+    return keys
+
+
+class Reader:
+    """Lists the columns and the lists below a variable. `repeating` are elements that are known to be lists."""
+
+    def __init__(self, source: Side, repeating: frozenset[Keys] = frozenset()) -> None:
+        self._source = source
+        self._repeating = repeating
+        self.columns: list[Column] = []
+        self.lists: list[SourceList] = []
+
+    def read(self, place: Place, nodes: Sequence[Any]) -> Reader:
+        """Reads a node for each case. Raises UnusableSample for too many fields."""
+        if any(isinstance(node, list) for node in nodes) or self._is_known_list(place.keys):
+            self._read_list(place, [as_items(node) for node in nodes])
+            return self
+        if self._source.hides_lists and place.ref.steps and self._may_repeat(place.keys):
+            self._add_list(place, [as_items(node) for node in nodes], is_single=True)
+        return self.read_item(self._with_constant_qualifier(place, nodes), nodes)
+
+    def read_item(self, place: Place, nodes: Sequence[Any]) -> Reader:
+        """Like `read`, for nodes that are no lists."""
+        source, keys = self._source, keys_of(nodes)
+        if source.format == "hl7" and place.keys[-1:] and _hl7_level(place.keys) == 1:
+            keys = keys if "1" in keys else ["1", *keys]  # senders add components to any field
+        elif source.format == "xml" or not keys:
+            self._add_column(place, [single_of(node, (), source) for node in nodes], is_parent=bool(keys))
+        for key in keys:
+            if key not in ("#text", "#mixed") or source.format != "xml":
+                step = field_step(key, source.format)
+                below = replace(place, ref=place.ref.with_steps(step), keys=(*place.keys, key))
+                self.read(below, [child_of(node, key, source) for node in nodes])
+        return self
+
+    def read_group(self, place: Place, groups: Sequence[Sequence[Any]]) -> None:
+        """Reads the first row of each group, and the group as a list."""
+        self.read_item(place, [rows[0] for rows in groups])
+        for at, column in enumerate(self.columns):
+            if not is_uniform(groups, column.keys[len(place.keys) :], self._source):
+                self.columns[at] = replace(column, cost=column.cost + 2, doubt="taken from the first row of the group")
+        start = len(self.columns)
+        self._read_list(replace(place, ref=Ref("group", place.ref.depth)), groups)
+        self.columns[start:] = [column for column in self.columns[start:] if "group[0]" not in column.text]
+
+    def read_matches(self, place: Place, lists: Sequence[Sequence[Any]]) -> None:
+        """Reads the items that a selector with a key gives."""
+        self._add_list(replace(place, cost=0.3), lists)
+
+    def _may_repeat(self, keys: Keys) -> bool:
+        if self._source.format == "hl7":
+            return _hl7_level(keys) < 2
+        return len(keys) > 1 and not keys[-1].startswith("@")
+
+    def _is_known_list(self, keys: Keys) -> bool:
+        return keys in self._repeating or (self._source.format == "xml" and len(keys) > 1 and is_list_in(*keys[-2:]))
+
+    def _add_column(self, place: Place, values: Sequence[Any], *, is_parent: bool) -> None:
+        if all(value is ABSENT for value in values) or (is_parent and not any(map(has_value, values))):
+            return
+        if len(self.columns) >= MAX_COLUMNS:
+            raise UnusableSample(f"{self._source.name} has over {MAX_COLUMNS:,} different fields")
+        keys = place.keys if not place.labels or self._source.format == "hl7" else _with_labels(place)
+        name = Name(keys, self._source.format)
+        self.columns.append(
+            Column(
+                expression=(place.ref,), values=values, name=name, keys=place.keys, cost=place.cost,
+                doubt=place.doubt, is_local=place.is_local, has_attributes=is_parent,
+            )
+        )  # fmt: skip
+
+    def _add_list(self, place: Place, items: Sequence[Sequence[Any]], **kind: bool) -> None:
+        self.lists.append(
+            SourceList(
+                ref=place.ref, items=items, keys=place.keys, cost=place.cost, doubt=place.doubt,
+                is_local=place.is_local, **kind,
+            )
+        )  # fmt: skip
+
+    def _read_list(self, place: Place, lists: Sequence[Sequence[Any]]) -> None:
+        self._add_list(place, lists)
+        qualifiers = [] if place.doubt else self._find_qualifiers(place.keys, lists)
+        for qualifier in qualifiers[:2]:
+            self._read_selected(place, lists, qualifier, qualifiers)
+        longest = max(map(len, lists), default=0)
+        for position in range(min(longest, 1 if place.doubt or longest > _MAX_POSITIONS else _MAX_POSITIONS)):
+            self._read_position(place, lists, position, has_qualifier=bool(qualifiers))
+
+    def _read_position(self, place: Place, lists: Sequence[Sequence[Any]], at: int, *, has_qualifier: bool) -> None:
+        is_alone = all(len(items) <= 1 for items in lists)
+        is_head = is_alone and (self._source.has_rows or (self._source.format == "hl7" and not has_qualifier))
+        doubt = "" if is_head else f"taken from item {at + 1} of {spell((place.ref,))}, whose items can change"
+        ref, start = place.ref.with_steps(f"[{at}]"), len(self.columns)
+        here = replace(place, ref=ref, cost=place.cost + (0.2 if is_head else 2), doubt=place.doubt or doubt)
+        self.read_item(here, [items[at] if at < len(items) else ABSENT for items in lists])
+        if not is_alone:
+            self.columns[start:] = self._without_uniform(place, lists, self.columns[start:], at)
+
+    def _without_uniform(
+        self, place: Place, lists: Sequence[Sequence[Any]], columns: Sequence[Column], at: int
+    ) -> Iterator[Column]:
+        """A field that all items have alike is proven, and is read from the first item."""
+        for column in columns:
+            if not is_uniform(lists, column.keys[len(place.keys) :], self._source):
+                yield column
+            elif at == 0:
+                yield replace(column, doubt=place.doubt, cost=place.cost + 1)
+
+    def _find_qualifiers(self, keys: Keys, lists: Sequence[Sequence[Any]]) -> list[Qualifier]:
+        """The fields by which an item can be selected, the most probable first."""
+        if self._source.has_rows and len(lists[0]) > _MAX_QUALIFIER_VALUES:
+            return []
+        items = list(islice((item for items in lists for item in items), _PROBED_ITEMS))
+        found = []
+        for at, path in enumerate(self._selector_paths(items)):
+            values = [value for item in items if has_value(value := single_of(item, path, self._source))]
+            name = Name((*keys, *path), self._source.format)
+            rank = max((_QUALIFIER_WORDS.get(word, 0) for word in name.own), default=0) + name.has(*_FLAG_WORDS) * 3
+            texts = set(map(text_of, values))
+            is_code = all(len(text) <= 30 for text in texts) and not name.has("position", "date", "amount", "quantity")
+            is_upper = all(len(text) <= 4 and text.isupper() for text in texts)
+            if is_code and (rank or is_upper) and 0 < len(texts) <= _MAX_QUALIFIER_VALUES:
+                is_shared = len(texts) == 1 and any(len(items) > 1 for items in lists)
+                is_segment = self._source.format == "hl7" and not keys[-1].isdigit()
+                is_sure = rank >= 4 or (rank >= 3 and len(path) == 1 and not is_segment)
+                if not is_shared and (is_sure or any(len(items) > 1 for items in lists)):
+                    found.append(Qualifier(path, rank + is_upper / 2 + (at == 0) / 2 - len(path) / 10))
+        return sorted(found, key=lambda qualifier: -qualifier.rank)
+
+    def _selector_paths(self, items: Sequence[Any], above: Keys = ()) -> Iterator[Keys]:
+        for key in filter(_SELECTOR_FIELD.fullmatch, keys_of(items)):
+            nodes = [child_of(item, key, self._source) for item in items]
+            if self._source.format == "hl7" and not key.isdigit():
+                continue
+            if any(not isinstance(node, (dict, list)) and has_value(node) for node in nodes):
+                yield (*above, key)
+            if len(above) < 2:
+                yield from self._selector_paths(nodes, (*above, key))
+
+    def _read_selected(
+        self, place: Place, lists: Sequence[Sequence[Any]], qualifier: Qualifier, all_qualifiers: Sequence[Qualifier]
+    ) -> None:
+        best, field = all_qualifiers[0], ".".join(qualifier.path)
+        is_clear = qualifier is best and best.rank > 1.3
+        doubt = "" if is_clear else f"the samples do not show that {field} selects the item"
+        grouped: list[dict[str, list[Any]]] = [{} for _ in lists]
+        for groups, items in zip(grouped, lists, strict=True):
+            for item in items:
+                groups.setdefault(text_of(single_of(item, qualifier.path, self._source)), []).append(item)
+        values = Counter(value for groups in grouped for value in groups if value.strip())
+        for value in values if len(values) <= _MAX_QUALIFIER_VALUES else ():
+            ref = place.ref.with_steps(_selector(field, value))
+            cost = place.cost + (0.3 if is_clear else 2.5)
+            here = replace(place, ref=ref, cost=cost, doubt=doubt, labels=(*place.labels, value))
+            matches = [groups.get(value, []) for groups in grouped]
+            if any(len(items) > 1 for items in matches):
+                self._add_list(here, matches, is_selection=True)
+                continue
+            start = len(self.columns)
+            self.read_item(here, [items[0] if items else ABSENT for items in matches])
+            own = (*place.keys, *qualifier.path)
+            self.columns[start:] = [column for column in self.columns[start:] if column.keys[: len(own)] != own]
+
+    def _with_constant_qualifier(self, place: Place, nodes: Sequence[Any]) -> Place:
+        """An element with a qualifier can repeat in other documents, so it gets a selector."""
+        if self._source.format != "xml" or len(place.keys) < 2:
+            return place
+        for key in filter(_SELECTOR_FIELD.fullmatch, keys_of(nodes[:_PROBED_ITEMS])):
+            if words_of(key) == {"qualifier"} and not is_line_name(place.keys[-1]):
+                values = {text_of(single_of(node, (key,), self._source)) for node in nodes if node is not ABSENT}
+                if len(values) == 1 and (value := values.pop()):
+                    own = replace(place, ref=place.ref.with_steps(field_step(key, "xml")), keys=(*place.keys, key))
+                    self.read_item(own, [child_of(node, key, self._source) for node in nodes])
+                    ref = place.ref.with_steps(_selector(key, value))
+                    return replace(place, ref=ref, cost=place.cost + 0.1, labels=(*place.labels, value))
+        return place
+
+
+def _selector(field: str, value: str) -> str:
+    return f"[{field}={value if re.fullmatch(r'[A-Z0-9]+|true|false', value) else literal(value)}]"
+
+
+def _with_labels(place: Place) -> Keys:
+    """The names of a path, with the values of its selectors before the last one. A field that is only called `value`
+    has its name from them."""
+    is_nameless = words_of(place.keys[-1]) <= {"value", "val"}
+    return (*place.keys[:-1], " ".join(place.labels), *([] if is_nameless else place.keys[-1:]))
+
+
+def _hl7_level(keys: Keys) -> int:
+    """1 for a field, 2 for a component."""
+    return next((at for at, key in enumerate(reversed(keys)) if not key.isdigit()), 0)
+
+
+def is_uniform(lists: Sequence[Sequence[Any]], path: Keys, source: Side) -> bool:
+    """Whether all items of each list have the same value at a path."""
+    for items in lists:
+        first = single_of(items[0], path, source) if items else None
+        if first is ABSENT or any(single_of(item, path, source) != first for item in items):
+            return False
+    return True
+
+
+class Scope:
+    """The columns and lists of one map, in `size` cases. `depth` counts the lists around it."""
+
+    def __init__(
+        self, source: Side, depth: int, size: int, columns: Sequence[Column], lists: Sequence[SourceList]
+    ) -> None:
+        self.source: Final = source
+        self.depth: Final = depth
+        self.size: Final = size
+        self.columns: Final = columns
+        self.lists: Final = lists
+
+    @classmethod
+    def of_body(cls, source: Side, repeating: frozenset[Keys]) -> Scope:
+        reader = Reader(source, repeating).read(Place(Ref("body"), ()), source.trees)
+        return cls(source, 0, len(source.trees), reader.columns, reader.lists)
+
+    def enter(self, own: Reader, parents: Sequence[int], walked: Sequence[Keys]) -> Scope:
+        """The scope of the items of a list. `parents` has the case of this scope for each item. Other paths into the
+        lists `walked` are left out, because they lead to one fixed item."""
+
+        def is_visible(found: Column | SourceList) -> bool:
+            is_below = any(found.keys[: len(keys)] == keys for keys in walked)
+            return not found.is_local and not is_below
+
+        columns = [
+            replace(column, values=_inherit(column.values, parents), cost=column.cost + 0.5)
+            for column in filter(is_visible, self.columns)
+        ]
+        lists = [
+            replace(found, items=_inherit(found.items, parents), cost=found.cost + 0.5)
+            for found in filter(is_visible, self.lists)
+        ]
+        return Scope(self.source, self.depth + 1, len(parents), [*own.columns, *columns], [*own.lists, *lists])
+
+    @cached_property
+    def probes(self) -> Sequence[int]:
+        """Some cases from the beginning and from the rest, for tests that need no certainty."""
+        return sorted({*range(min(self.size, 20)), *range(0, self.size, self.size // 20 + 1)})
+
+    def probe(self, column: Column) -> list[Any]:
+        """The values of a column in those cases, if it has one there."""
+        return [value for case in self.probes if has_value(value := column.values[case])]
+
+
+def _inherit(values: Sequence[Any] | Computed, parents: Sequence[int]) -> Computed:
+    return Computed(lambda case: values[parents[case]])

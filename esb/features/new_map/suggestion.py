@@ -1,0 +1,112 @@
+"""Suggests the maps between pairs of samples. This is the feature's interface for the command and for other features.
+
+`matching.py` finds an outline, `map_text.py` writes it, and `trial.py` runs the text. A rule that does not give the
+wanted value there becomes a gap."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
+
+from esb.features.new_map.map_text import LookupKey as LookupKey
+from esb.features.new_map.map_text import LookupOffer as LookupOffer
+from esb.features.new_map.map_text import MapWriter, format_step
+from esb.features.new_map.marks import Mark as Mark
+from esb.features.new_map.marks import read_marks as read_marks
+from esb.features.new_map.matching import find_outline
+from esb.features.new_map.outline import Gap, Node, Rule, walk, with_gaps, without_lists
+from esb.features.new_map.samples import Sample as Sample
+from esb.features.new_map.samples import Side, make_read_step, make_write_step, read_side
+from esb.features.new_map.samples import UnusableSample as UnusableSample
+from esb.features.new_map.samples import detect_format as detect_format
+from esb.features.new_map.scopes import Keys
+from esb.features.new_map.trial import Trial, open_codecs
+from esb.plugin.registry import Registry
+
+_MAX_TRIALS: Final = 12
+_STEPS_ON_ONE_LINE: Final = 110
+
+
+class Suggestion(Struct, frozen=True, kw_only=True):
+    """`maps` is the TOML of all maps, and `steps` is the `do` of a route that uses them. The lines of the `marks` are
+    those in `maps`. No rule there uses one of the `lookups` yet. `results` are what the steps make of each sample."""
+
+    maps: str
+    steps: Sequence[Mapping[str, Any]]
+    marks: Sequence[Mark]
+    lookups: Sequence[LookupOffer]
+    results: Sequence[bytes]
+    field_count: int
+    """The number of different fields in the wanted samples."""
+
+    @property
+    def steps_text(self) -> str:
+        """The steps as a value of TOML."""
+        return _format_steps(self.steps)
+
+
+def suggest_maps(
+    name: str, pairs: Sequence[tuple[Sample, Sample]], registry: Registry, *, time_zone: str = "UTC",
+    taken: Collection[str] = (),
+) -> Suggestion:  # fmt: skip
+    """The maps, in format 2, that make the second sample of each pair from the first. Their names and those of the
+    lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus. Raises UnusableSample.
+
+    It reads and changes no project. It computes for up to some seconds, and cannot be called in an event loop."""
+    make_codec, sources = open_codecs(registry, time_zone), [pair[0] for pair in pairs]
+    source = read_side(sources, make_codec, is_wanted=False)
+    wanted = read_side([pair[1] for pair in pairs], make_codec, is_wanted=True)
+    outline = find_outline(source, wanted, ZoneInfo(time_zone))
+    trial = Trial(sources, wanted, registry, time_zone)
+    for _ in range(_MAX_TRIALS):
+        _require_rule(outline, source, wanted)
+        writer = MapWriter(name, wanted.format, taken)
+        is_sparse = any(isinstance(node, Gap) or getattr(node, "is_optional", False) for _, node in walk(outline))
+        write = make_write_step(wanted, pairs[0][1], needs_columns=is_sparse, may_be_null=source.has_types)
+        first, *others = writer.write_root(outline)
+        steps = [make_read_step(source), first | _attributes_option(source, wanted), *others, write]
+        outcome = trial.run(writer.lines, _format_steps(steps))
+        faults = _find_rules_at_fault(outline, outcome.faults) if outcome.results else outcome.faults
+        if not faults and outcome.results:
+            maps = "".join(f"{line.text}\n" for line in writer.lines)
+            count = len({without_lists(path) for path, node in walk(outline) if isinstance(node, (Rule, Gap))})
+            return Suggestion(
+                maps=maps, steps=steps, marks=read_marks(maps), lookups=writer.offers, results=outcome.results,
+                field_count=count,
+            )  # fmt: skip
+        outline = with_gaps(outline, faults)
+    raise UnusableSample(f"no map is known that makes {wanted.name}: {next(iter(outcome.faults.values()))}")
+
+
+def _attributes_option(source: Side, wanted: Side) -> dict[str, bool]:
+    """Spares the log its warnings about attributes that are left out. For XML each rule says that itself."""
+    return {"attributes": False} if source.format == "xml" and wanted.format != "xml" else {}
+
+
+def _require_rule(outline: Node, source: Side, wanted: Side) -> None:
+    if not any(isinstance(node, Rule) for _, node in walk(outline)):
+        reason = next((node.reason for _, node in walk(outline) if isinstance(node, Gap)), "")
+        raise UnusableSample(f"{wanted.name} has no field with a rule: {reason}. Both must show the same document")
+
+
+def _find_rules_at_fault(outline: Node, differences: Mapping[Keys, str]) -> dict[Keys, str]:
+    """The nearest node at or above each difference, unless a gap there explains it."""
+    nodes: dict[Keys, list[Node]] = {}
+    for path, node in walk(outline):
+        nodes.setdefault(without_lists(path), []).append(node)
+    faults = {}
+    for path, reason in differences.items():
+        known = next(path[:length] for length in range(len(path), -1, -1) if path[:length] in nodes)
+        if not any(isinstance(below, Gap) for node in nodes[known] for _, below in walk(node)):
+            faults[known] = reason
+    return faults
+
+
+def _format_steps(steps: Sequence[Mapping[str, Any]]) -> str:
+    texts = [format_step(dict(step)) for step in steps]
+    if sum(map(len, texts)) <= _STEPS_ON_ONE_LINE:
+        return f"[{', '.join(texts)}]"
+    return "[\n" + "".join(f"  {text},\n" for text in texts) + "]"

@@ -1,0 +1,196 @@
+"""A wanted field, a candidate for its rule, and the test whether the candidate gives the field's values."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.errors import EsbError
+from esb.features.new_map.expression import Expression, compose, literal
+from esb.features.new_map.names import Name
+from esb.features.new_map.samples import Side
+from esb.features.new_map.scopes import Column, Keys
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, show, text_of, weigh_evidence
+
+_PROBED_VALUES: Final = 12
+_AMOUNT: Final = re.compile(r"-?\d+[.,]\d\d")
+
+
+class Wanted:
+    """The values that one field must have in the cases of a scope."""
+
+    def __init__(self, path: Keys, values: Sequence[Any], side: Side) -> None:
+        self.path: Final = path
+        self.values: Final = values
+        self.side: Final = side
+        self.name: Final = Name([key for key in path if key != "[]"], side.format)
+        self.filled: Final = [case for case, value in enumerate(values) if has_value(value)]
+
+    @cached_property
+    def probes(self) -> Sequence[int]:
+        """The first cases that have different values."""
+        cases: dict[str, int] = {}
+        for case in self.filled:
+            if cases.setdefault(text_of(self.values[case]), case) == case and len(cases) == _PROBED_VALUES:
+                break
+        return list(cases.values())
+
+    @cached_property
+    def distinct(self) -> Sequence[Any]:
+        """The values of those cases."""
+        return [self.values[case] for case in self.probes]
+
+    @cached_property
+    def evidence(self) -> float:
+        return weigh_evidence(self.distinct)
+
+    @cached_property
+    def needs_text(self) -> bool:
+        """Whether a number would not do."""
+        return self.side.has_types and all(isinstance(value, str) for value in self.distinct)
+
+    @cached_property
+    def needs_number(self) -> bool:
+        """Whether a text would not do."""
+        return all(map(is_number, self.distinct))
+
+    def has_fixed_places(self, source: Side) -> bool:
+        """Whether the field is a text with two places, which the numbers of a workbook have only by chance."""
+        return source.format == "xlsx" and all(isinstance(one, str) and _AMOUNT.fullmatch(one) for one in self.distinct)
+
+    def is_met(self, case: int, result: Any, *, is_copy: bool = False) -> bool:
+        """Whether a result is written as the value of a case."""
+        wanted = self.values[case]
+        if self.side.has_types:
+            return bool(result == wanted and isinstance(result, bool) == isinstance(wanted, bool))
+        text = text_of(result)
+        if text == wanted:
+            return not (self.side.format == "hl7" and isinstance(result, bool)) and not self._gets_comma(result)
+        is_converted = self._gets_comma(result) or (is_copy and self._gets_comma(result, is_copy=True))
+        return is_converted and text.replace(".", ",") == wanted
+
+    def _gets_comma(self, result: Any, *, is_copy: bool = False) -> bool:
+        if self.side.format != "csv" or self.side.decimal_mark != ",":
+            return False
+        text = text_of(result)
+        return "." in text and (is_number(result) or (is_copy and PLAIN_NUMBER.fullmatch(text) is not None))
+
+
+class Term(Struct, frozen=True, kw_only=True):
+    """A candidate for a rule. `compute` takes a value of each of the `sources`, and may raise an error for values that
+    the expression would refuse. `needs` is the evidence that proves the rule when the names do not agree."""
+
+    expression: Expression
+    sources: tuple[Column, ...]
+    compute: Callable[..., Any]
+    cost: float = 0
+    doubt: str = ""
+    needs: float = 3
+    is_copy: bool = False
+    takes_blanks: bool = False
+    """`compute` takes sources without a value too."""
+    keeps_missing: bool = True
+    """The expression is a missing field if a source has no value, as a conversion is."""
+    is_guarded: bool = False
+    """The expression says what a source without a value gives."""
+
+    @classmethod
+    def of(cls, column: Column) -> Term:
+        """The copy of a column."""
+        return cls(expression=column.expression, sources=(column,), compute=lambda value: value, is_copy=True)
+
+    def then(self, template: str, change: Callable[[Any], Any], *arguments: str, cost: float = 0.2) -> Term:
+        """The term with one more function around it. The first `{}` is this term, the others are the arguments."""
+        inner = self.compute
+        return replace(
+            self, expression=compose(template, self.expression, *arguments), cost=self.cost + cost, is_copy=False,
+            compute=lambda *values: change(inner(*values)),
+        )  # fmt: skip
+
+    def then_text(self, template: str, change: Callable[[str], Any], *arguments: str, cost: float = 0.2) -> Term:
+        """Like `then`, for a function of a text."""
+        term = self.then(template, lambda value: change(text_of(value)), *arguments, cost=cost)
+        return replace(term, keeps_missing=False)
+
+    def doubted(self, doubt: str) -> Term:
+        return replace(self, doubt=self.doubt or doubt)
+
+    @property
+    def total_cost(self) -> float:
+        return self.cost + max((column.cost for column in self.sources), default=0)
+
+    @property
+    def any_doubt(self) -> str:
+        return self.doubt or next((column.doubt for column in self.sources if column.doubt), "")
+
+    def result(self, case: int) -> Any:
+        """The result in a case: ABSENT if a source has no value, None if the expression fails."""
+        values = [column.values[case] for column in self.sources]
+        if not self.takes_blanks and not all(map(has_value, values)):
+            return ABSENT
+        try:
+            return self.compute(*values)
+        except (ValueError, TypeError, IndexError, ArithmeticError, EsbError):
+            return None
+
+
+def fit(term: Term, wanted: Wanted) -> Term | None:
+    """The term if it gives the wanted value in each case, with a guard for the cases in which a source has no value."""
+    misses = 0
+    for case in wanted.probes:
+        result = term.result(case)
+        misses += result is ABSENT
+        if misses > 1 or (result is not ABSENT and not wanted.is_met(case, result, is_copy=term.is_copy)):
+            return None
+    if misses == len(wanted.probes) and wanted.probes:
+        return None
+    unfilled = []
+    for case, value in enumerate(wanted.values):
+        result = term.result(case)
+        if result is ABSENT or (result == "" and not has_value(value)):
+            unfilled.append(case)
+        elif not has_value(value) or not wanted.is_met(case, result, is_copy=term.is_copy):
+            return None
+    return _guard(term, wanted, unfilled) if unfilled else term
+
+
+def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
+    """Adds what the field is in the cases in which the term has no value."""
+    if term.is_copy and all(_is_copied_blank(term.sources[0].values[case], wanted, case) for case in cases):
+        return replace(term, is_guarded=True)
+    defaults = {repr(wanted.values[case]): wanted.values[case] for case in cases}
+    if wanted.side.has_rows or wanted.side.format == "hl7":
+        defaults = {"absent": ABSENT} if not any(map(has_value, defaults.values())) else defaults
+    if len(defaults) > 1:
+        return None
+    [default] = defaults.values()
+    if has_value(default) and term.any_doubt:
+        return None
+    guarded = with_default(term, default)
+    if has_value(default) and (len(cases) < 2 or len(wanted.distinct) < 2):
+        return guarded.doubted(f"{show(default)} is taken for the default")
+    return replace(guarded, cost=guarded.cost + has_value(default))
+
+
+def _is_copied_blank(value: Any, wanted: Wanted, case: int) -> bool:
+    if wanted.side.has_rows or wanted.side.format == "hl7":
+        return value is not ABSENT and not has_value(wanted.values[case])
+    return value is not ABSENT and value == wanted.values[case]
+
+
+def with_default(term: Term, default: Any) -> Term:
+    """The term with a value for the case that a source has none. ABSENT leaves the field out."""
+    expression = term.expression
+    if not term.keeps_missing and not term.takes_blanks:
+        tests = " && ".join(["has({})"] * len(term.sources))
+        other = literal(None if default is ABSENT else default)
+        expression = compose(tests + " ? {} : {}", *(column.expression for column in term.sources), expression, other)
+    elif default is not ABSENT:
+        expression = compose("default({}, {})", expression, literal(default))
+    expression = compose("optional({})", expression) if default is ABSENT else expression
+    return replace(term, expression=expression, is_guarded=True)

@@ -1,0 +1,118 @@
+"""Runs written maps on the samples with the bus's planner, and finds the fields that do not get the wanted value."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.clock import SystemClock
+from esb.config.loader import load
+from esb.config.model import BusSettings, Config, Defaults
+from esb.config.toml.writer import format_value
+from esb.dry_run.explain import example_message
+from esb.dry_run.replan import ReplanResult, open_replanner
+from esb.engine.routing.component_services import BusServices
+from esb.errors import ConfigError
+from esb.features.new_map.map_text import Line
+from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
+from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
+from esb.features.new_map.values import ABSENT, has_value, show
+from esb.message.config_format import LATEST_FORMAT
+from esb.plugin.registry import Registry
+from esb.plugin.watchdog import Watchdog
+
+_TIME_LIMIT_S: Final = 600.0
+
+
+class Outcome(Struct, frozen=True):
+    """The `results` for the samples, if all have one. `faults` says for each path why its rule cannot stand."""
+
+    results: Sequence[bytes]
+    faults: dict[Keys, str]
+
+
+def open_codecs(registry: Registry, time_zone: str) -> MakeCodec:
+    """The codecs of a bus without a configuration."""
+    bus = BusSettings(time_zone=time_zone)
+    config = Config(file=Path("routes.toml").absolute(), format=LATEST_FORMAT, hash="", bus=bus, defaults=Defaults())
+    return BusServices(config, registry, SystemClock()).codec
+
+
+class Trial:
+    """Tries maps on the samples `sources`, whose results must be the trees of `wanted`."""
+
+    def __init__(self, sources: Sequence[Sample], wanted: Side, registry: Registry, time_zone: str) -> None:
+        self._sources = sources
+        self._wanted = wanted
+        self._registry = registry
+        self._time_zone = time_zone
+
+    def run(self, lines: Sequence[Line], steps: str) -> Outcome:
+        """Raises UnusableSample for a failure that is not that of one rule."""
+        text = "".join(f"{line.text}\n" for line in [Line(f"esb = {LATEST_FORMAT}"), *lines]) + (
+            f'[bus]\ntime_zone = {format_value(self._time_zone)}\n[defaults]\nowner = "trial"\n'
+            f'[target.trial]\nmemory = "out"\n[route.trial]\nfrom = {{ memory = "in" }}\nto = ["trial"]\ndo = {steps}\n'
+        )
+        try:
+            plans = asyncio.run(self._plan(text))
+        except ConfigError as error:
+            paths = {number: line.path for number, line in enumerate(lines, 2) if line.path is not None}
+            found = {paths[one.line]: one.message for one in error.problems if one.line in paths}
+            if not found:
+                raise UnusableSample(f"no valid map is known for these samples: {error.problems[0].message}") from error
+            return Outcome((), {path: f"its rule is not valid: {reason}" for path, reason in found.items()})
+        for sample, plan in zip(self._sources, plans, strict=True):
+            if not plan.deliveries:
+                return Outcome((), {_find_failed_field(lines, plan, sample): f"its rule fails: {plan.reason}"})
+        results = [plan.content(plan.deliveries[0]) for plan in plans]
+        return Outcome(results, dict(self._compare(results)))
+
+    async def _plan(self, text: str) -> list[ReplanResult]:
+        clock = SystemClock()
+        with TemporaryDirectory() as folder:
+            config = load(Path(folder, "routes.toml"), self._registry, text_overrides={"routes.toml": text})
+            async with open_replanner(config, self._registry, clock, Watchdog(_TIME_LIMIT_S)) as replanner:
+                return [replanner.plan(example_message("trial", one.content, {}, clock.now())) for one in self._sources]
+
+    def _compare(self, results: Sequence[bytes]) -> Iterator[tuple[Keys, str]]:
+        wanted, make_codec = self._wanted, open_codecs(self._registry, self._time_zone)
+        for result, tree in zip(results, wanted.trees, strict=True):
+            sample = Sample(result, wanted.format, "the result")
+            yield from _list_differences(
+                read_tree(sample, wanted.options, make_codec, is_wanted=True), tree, (), wanted
+            )
+
+
+def _find_failed_field(lines: Sequence[Line], plan: ReplanResult, sample: Sample) -> Keys:
+    places = {error.place for error in plan.decision.errors}
+    for line in lines:
+        if line.path is not None and line.place in places:
+            return line.path
+    raise UnusableSample(f"no map is known that takes {sample.name}: {plan.reason}")
+
+
+def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator[tuple[Keys, str]]:
+    """The paths of single values and lists that differ. An empty list is the same as none."""
+    if got == wanted and not isinstance(got, (dict, list, int)):
+        return
+    if isinstance(got, list) or isinstance(wanted, list):
+        gots, wanteds = as_items(got), as_items(wanted)
+        if len(gots) != len(wanteds):
+            yield path, f"its rule gives {len(gots)} items, not {len(wanteds)}"
+        else:
+            for one, other in zip(gots, wanteds, strict=True):
+                yield from _list_differences(one, other, path, side)
+    elif isinstance(got, dict) or isinstance(wanted, dict):
+        for key in dict.fromkeys([*keys_of([wanted, got]), *([side.text_key] if side.text_key else [])]):
+            one, other = child_of(got, key, side), child_of(wanted, key, side)
+            if key != side.text_key or has_value(one) or has_value(other):
+                yield from _list_differences(one, other, (*path, key), side)
+    elif has_value(got) or has_value(wanted) or side.format in ("json", "xml"):
+        is_same = got == wanted and isinstance(got, bool) == isinstance(wanted, bool)
+        if not is_same:
+            yield path, f"its rule gives {'nothing' if got is ABSENT else show(got)}, not {show(wanted)}"

@@ -1,0 +1,30 @@
+"""The maps for one pair of samples give the wanted result for another pair, and mark only what is open."""
+
+from __future__ import annotations
+
+import pytest
+from support.sample_pairs import PAIRS
+from support.suggested_maps import list_wrong_paths, marks_of, suggest
+
+GUESSES = {
+    "JSON to HL7": {"MSH.3", "MSH.5", "MSH.9.1", "MSH.9.2", "MSH.11", "MSH.12"},
+    "a filtered list": {"Shop", "Order", "Amount", "Gift"},
+    "a list with one item": {"Order.Items.Item.Count", "Order.Items.Item.Amount"},
+    "an array of people": {"First", "Last"},
+    "a list with a rule for each item": {"Trade.Ref", "Trade.Party.@role"},
+}
+
+
+@pytest.mark.parametrize("name", PAIRS)
+def test_the_maps_of_a_sample_hold_for_another_document(name: str) -> None:
+    sample, other = PAIRS[name]
+    suggestion = suggest(sample)
+    assert marks_of(suggestion) == dict.fromkeys(GUESSES.get(name, ()), "GUESS"), suggestion.maps
+    assert list_wrong_paths(suggestion, other) == set(), suggestion.maps
+
+
+@pytest.mark.parametrize("name", ["a list with one item", "an array of people", "a list with a rule for each item"])
+def test_a_second_pair_settles_guesses(name: str) -> None:
+    suggestion = suggest(*PAIRS[name])
+    assert set(marks_of(suggestion)) <= {"Trade.Party.@role"}, suggestion.maps
+    assert list_wrong_paths(suggestion, PAIRS[name][1]) == set()
