@@ -9,16 +9,31 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterable, Iterator
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import tomlkit
 
+from esb.manual import search, stems
+from esb.manual.index import Index, build_index
+from esb.manual.sections import INDEX, plain_text
+
 HERE: Final = Path(__file__).parent
-INDEX: Final = "README.md"
 LINK: Final = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
 """The path in a link to a local file."""
 CODE: Final = re.compile(r"`[^`\n]+`")
+SEARCH_PAGE: Final = """---
+hide: [navigation, toc]
+---
+# Search
+
+<p id="found" role="status"></p>
+<div id="hits"></div>
+<script src="search-index.js"></script>
+"""
 Navigation = list["str | dict[str, Navigation]"]
 
 
@@ -89,17 +104,48 @@ def copy_pages(manual: Path, pages: Path) -> None:
         copy.write_text(page_text(file, manual), "utf-8")
 
 
+def list_addresses(index: Index, site: Path) -> Iterator[str]:
+    """The address of each section in the built site. The generator has its own rules for anchors."""
+    for path, sections in groupby(index.entries, key=lambda entry: entry.path):
+        page = path.replace(INDEX, "index.md").removesuffix(".md") + ".html"
+        anchors = re.findall(r'<h\d id="(?!all-codes")([^"]+)">(?=.*headerlink)', (site / page).read_text("utf-8"))
+        if len(anchors) != len(list(sections)):
+            sys.exit(f"{path}: the site and the search find different headings")
+        yield from (f"{page}#{anchor}" for anchor in anchors)
+
+
+def write_search_index(index: Index, addresses: Iterable[str], site: Path) -> None:
+    """Writes the data of search.js. It is a script, because a page in a folder may not fetch a file."""
+    entries = [msgspec.structs.asdict(entry) for entry in index.entries]
+    for entry, address in zip(entries, addresses, strict=True):
+        entry.update(text=plain_text(entry.pop("markdown")), address=address)
+    shared = {
+        "entries": entries,
+        "synonyms": index.synonyms,
+        "ranking": search.RANKING,
+        "around_name": search.AROUND_NAME,
+        "sentence_end": search.SENTENCE_END,
+        "stop_words": sorted(stems.STOP_WORDS),
+        "irregular": stems.IRREGULAR,
+        "suffix_rules": stems.SUFFIX_RULES,
+    }
+    (site / "search-index.js").write_bytes(b"const MANUAL = %b;\n" % msgspec.json.encode(shared))
+
+
 def main(manual: Path, output: Path) -> int:
     shutil.rmtree(output, ignore_errors=True)
     copy_pages(manual, output / "pages")
     (output / "pages" / "assets").mkdir()
-    for name in ("iframe-worker.js", "tables.css"):
+    for name in ("search.js", "site.css"):
         shutil.copy(HERE / name, output / "pages" / "assets")
+    (output / "pages" / "search.md").write_text(SEARCH_PAGE, "utf-8")
     settings = tomlkit.parse((HERE / "zensical.toml").read_text("utf-8")).unwrap()
     settings["project"]["nav"] = navigation(manual, manual)
     (output / "zensical.toml").write_text(tomlkit.dumps(settings), "utf-8")
     code = subprocess.call([sys.executable, "-m", "zensical", "build", "--strict"], cwd=output)
     if code == 0:
+        index = build_index(manual)
+        write_search_index(index, list_addresses(index, output / "html"), output / "html")
         print(f"Open {output / 'html' / 'index.html'}")
     return code
 

@@ -34,7 +34,7 @@ GROUPS: Final = {
         "eval": ("eval_convert:evaluate", "Evaluate an expression on a file"),
         "convert": ("eval_convert", "Convert a file to another format"),
         "catalog": ("features.catalog.commands", "Write a static site of all routes"),
-        "docs": ("docs", "Show a page of the manual, or explain an error code"),
+        "docs": ("docs", "Show or search the manual, or explain an error code"),
         "help": ("help:show_help", "List all commands, or show the options of one"),
         "record": ("record", "Save the traffic of a route or target, without personal data"),
         "plugin": ("plugin", "List, create and check plugins"),

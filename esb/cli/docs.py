@@ -1,11 +1,12 @@
-"""`esb docs`: shows the manual in the terminal."""
+"""`esb docs`: shows and searches the manual in the terminal."""
 
 from __future__ import annotations
 
 import difflib
 import re
 import sys
-from collections import Counter, defaultdict
+from collections import defaultdict
+from itertools import dropwhile, takewhile
 from pathlib import Path
 from typing import Final
 
@@ -14,8 +15,11 @@ import click
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_text
 from esb.config.tools.error_pages import MANUAL, read_error_page
+from esb.manual.index import build_index
+from esb.manual.search import RANKING, Hit, search_manual
+from esb.manual.sections import INDEX, split_sections
 
-_INDEX: Final = "README.md"
+MAX_HITS: Final = 6
 _REFERENCE: Final = MANUAL / "reference"
 _LINK: Final = re.compile(r"!?\[([^\[\]]*)\]\(([^)#:\s]*)(?:#[^)]*)?\)")
 """A link within the manual: its label and its path."""
@@ -24,18 +28,20 @@ _HEADING: Final = re.compile(r"#+ (?:esb ([a-z -]+)|(?:Step |Login )?`\[*(\w+))"
 _HTML: Final = re.compile(r'^<!--.*-->\n+|<a id="[^"]*"></a>\n?', re.MULTILINE)
 
 
-@click.command(epilog="Example: esb docs; esb docs troubleshooting; esb docs sftp; esb docs E203")
-@click.argument("words", metavar="[TOPIC or CODE]", nargs=-1)
-def docs(words: tuple[str, ...]) -> None:
-    """Show a page of the manual, or list the topics.
+@click.command(epilog="Example: esb docs; esb docs troubleshooting; esb docs E203; esb docs resend a message")
+@click.argument("words", metavar="[TOPIC or WORDS]", nargs=-1)
+@click.option("--search", is_flag=True, help="Search even if the words are a topic.")
+def docs(words: tuple[str, ...], search: bool) -> None:
+    """Show a page of the manual, search the manual, or list the topics.
 
     A topic is also an error code, a command, a section of the configuration, or the name of a source, target, step or
-    format."""
-    name = "-".join(words).lower().replace(" ", "-")
-    text = find_text(name) if name else format_topics()
+    format. For other words esb lists the best pages, each with its section and a line from it."""
+    typed = " ".join(words)
+    name = typed.lower().replace(" ", "-")
+    text = format_topics() if not name else None if search else find_text(name)
     if text is None:
-        raise CommandError(f'no topic "{" ".join(words)}"; {format_suggestions(name)}', 2)
-    if sys.stdout.isatty():
+        print_text(format_hits(typed, name))
+    elif sys.stdout.isatty():
         click.echo_via_pager(text)
     else:
         print_text(text)
@@ -45,11 +51,24 @@ def find_text(name: str) -> str | None:
     """The page of a code, topic or component, or else the sections of the reference with this name."""
     if text := format_error_page(name):
         return text
+    if "#" in name:
+        return find_section(*name.split("#", 1))
     if page := list_topics().get(name) or list_components().get(name):
         return format_page(page.read_text("utf-8"), page.parent)
     text = list_sections().get(name)
     related = ", ".join(f"esb docs {topic}" for topic in list_topics() if f"-{name}-" in f"-{topic}-")
     return text and text.rstrip() + (f"\n\nSee also: {related}" if related else "")
+
+
+def find_section(topic: str, anchor: str) -> str | None:
+    """A section of a page with its subsections."""
+    page = MANUAL / INDEX if topic == MANUAL.name else list_topics().get(topic)
+    if page is None:
+        return None
+    rest = list(dropwhile(lambda section: section.anchor != anchor, split_sections(page.read_text("utf-8"))))
+    shown = [*rest[:1], *takewhile(lambda section: section.level > rest[0].level, rest[1:])]
+    text = "\n".join(f"{'#' * section.level} {section.title}{section.markdown}" for section in shown)
+    return f"{format_page(text, page.parent)}\n\nThe whole page: esb docs {topic}" if shown else None
 
 
 def format_error_page(code: str) -> str | None:
@@ -71,15 +90,15 @@ def format_page(text: str, folder: Path) -> str:
 
 def topic_name(page: Path) -> str:
     """The name of the file, or of the folder for its index."""
-    return page.parent.name if page.name == _INDEX else page.stem
+    return page.parent.name if page.name == INDEX else page.stem
 
 
 def list_topics() -> dict[str, Path]:
     """The pages by topic, without the error pages. The index of a folder comes before its pages."""
     pages = [page for page in MANUAL.glob("*/**/*.md") if page.parent.name != "errors"]
-    parts = [Path(path).parent.name for _, path in _LINK.findall((MANUAL / _INDEX).read_text("utf-8"))]
+    parts = [Path(path).parent.name for _, path in _LINK.findall((MANUAL / INDEX).read_text("utf-8"))]
     pages.sort(
-        key=lambda page: (parts.index(page.relative_to(MANUAL).parts[0]), page.parent, page.name != _INDEX, page)
+        key=lambda page: (parts.index(page.relative_to(MANUAL).parts[0]), page.parent, page.name != INDEX, page)
     )
     return {topic_name(page): page for page in pages}
 
@@ -89,7 +108,7 @@ def list_components() -> dict[str, Path]:
     that shares its page is one of the sections."""
     return {
         link[1].strip("`"): index.parent / link[2]
-        for index in _REFERENCE.glob(f"*/{_INDEX}")
+        for index in _REFERENCE.glob(f"*/{INDEX}")
         for link in _LINK.finditer(index.read_text("utf-8"))
         if link[1].startswith("`") and "#step-" not in link[0]
     }
@@ -113,28 +132,25 @@ def list_sections() -> dict[str, str]:
 
 def format_topics() -> str:
     """One line for each topic, with the title of its page."""
-    lines = ["esb docs TOPIC shows a page. Error codes, commands, steps and adapters are topics too."]
+    lines = ["esb docs TOPIC shows a page, esb docs WORDS searches. Error codes, commands and adapters are topics too."]
     for name, page in list_topics().items():
-        title = _headings(page)[0]
-        lines.append(f"\n{name:<32}{title}" if page.name == _INDEX else f"  {name:<30}{title}")
+        title = split_sections(page.read_text("utf-8"))[0].title
+        lines.append(f"\n{name:<32}{title}" if page.name == INDEX else f"  {name:<30}{title}")
     return "\n".join(lines)
 
 
-def format_suggestions(name: str) -> str:
-    """The topics whose name or a heading contains the name, and the pages that mention it most. A name that no page
-    mentions is taken for a typing error."""
-    topics = list_topics()
-    found = [key for key, page in topics.items() if name in "-".join([key, *_headings(page)]).lower().replace(" ", "-")]
-    counts = Counter(
-        {key: "-".join(page.read_text("utf-8").lower().split()).count(name) for key, page in topics.items()}
-    )
-    pages = [f"\n  {key:<30}{_headings(topics[key])[0]}" for key, count in counts.most_common(10) if count]
-    if not pages:
-        found += difflib.get_close_matches(name, {*topics, *list_components(), *list_sections()}, cutoff=0.7)
-    similar = ", ".join(list(dict.fromkeys(found))[:5])
-    hint = f"did you mean {similar}? " if similar else ""
-    return hint + ("these topics mention it most:" + "".join(pages) if pages else "esb docs lists the topics")
+def format_hits(typed: str, name: str) -> str:
+    """The best pages, each with the command that shows its section. Raises `CommandError` if there is none."""
+    if len(typed.split()) > RANKING.max_words:
+        raise CommandError(f"a search in the manual has at most {RANKING.max_words} words", 2)
+    if hits := search_manual(build_index(MANUAL), typed)[:MAX_HITS]:
+        return "\n\n".join(map(_format_hit, hits))
+    similar = difflib.get_close_matches(name, {*list_topics(), *list_components(), *list_sections()}, cutoff=0.7)
+    hint = f"did you mean {', '.join(similar)}? " if similar else ""
+    raise CommandError(f'no topic "{typed}", and no page has such a word; {hint}esb docs lists the topics', 2)
 
 
-def _headings(page: Path) -> list[str]:
-    return re.findall(r"^##? (.+)", page.read_text("utf-8"), re.MULTILINE)
+def _format_hit(hit: Hit) -> str:
+    entry = hit.entry
+    place = topic_name(MANUAL / entry.path) + (f"#{entry.anchor}" if " › " in entry.title else "")
+    return "\n  ".join(filter(None, (entry.title, hit.line, f"esb docs {place}")))

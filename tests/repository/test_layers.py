@@ -22,7 +22,7 @@ LAYERS = (
     "plugin",
     "network",
     "config",
-    "auth",
+    "auth manual",
     "engine",
     "dry_run",
     "testing",

@@ -1,0 +1,115 @@
+"""The index of the search: each section with its stems and its weight, and the usual words of the glossary."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from esb.manual.sections import INDEX, Section, split_sections, strip_markup
+from esb.manual.stems import join_stems
+
+GLOSSARY: Final = "concepts/glossary.md"
+WEIGHTS: Final = (
+    (r"#from-\d+-to-\d+$|^reference/errors/", 0.45),
+    (r"^(?!reference/(adapters|formats)/).*README|glossary|architecture|store-format", 0.5),
+    (r"^reference/plugins/", 0.7),
+    (r"^(tasks|getting-started)/", 1.0),
+    (r"", 0.85),
+)
+"""The first pattern that is found in the address of a section gives its weight."""
+
+_LISTED_PAGE: Final = re.compile(r"^- \[([^\]]+)\]\(([^)#]+)\)(.*(?:\n  .*)*)", re.MULTILINE)
+_FIRST_CELL: Final = re.compile(r"\n\| (\[?`.*?) \|")
+_NAME: Final = re.compile(r"`\[*(?:esb )?([A-Za-z][\w. -]*?)(?:\.NAME)?(?:[`\]]| =)")
+_FUNCTION: Final = re.compile(r"(?:\b(?:math|regex|optional|cel|sets|lists|base64)\.)?\w+(?=\()")
+_NAME_IN_HEADING: Final = re.compile(
+    r"esb ([a-z -]+\b)|([A-Z]\d{3}) |(?:Step|Source|Target|Format) (\w+)$|\[+([\w.]+?)(?:\.\"?NAME\"?)?\]|([\w.]+)(?:$| =|\()"
+)
+_REMARK: Final = re.compile(r"\([^)]*\)|` (?:as|of) a [\w ]+")
+_GLOSSARY_ROW: Final = re.compile(r"^\| (?!our word|---)([^|]+)\|([^|]*)\|", re.MULTILINE)
+
+
+class Entry(Struct, frozen=True):
+    """A section."""
+
+    path: str
+    anchor: str
+    title: str
+    """The title of the page, and the heading."""
+    markdown: str
+    weight: float
+    names: Mapping[str, int]
+    """The keys, functions, commands and codes that it defines, in lower case: 2 in the heading, 1 in a table."""
+    title_stems: str
+    summary_stems: str
+    """The line on this page in the index of its folder."""
+    heading_stems: str
+    text_stems: str
+
+
+class Index(Struct, frozen=True):
+    entries: list[Entry]
+    synonyms: Mapping[str, list[str]]
+    """The stems of a usual word or phrase, and those of the manual's words for it."""
+
+
+@cache
+def build_index(manual: Path) -> Index:
+    """Reads all pages. This is quick enough for a command, so no stored index can become stale."""
+    pages = {path.relative_to(manual).as_posix(): path.read_text("utf-8") for path in sorted(manual.rglob("*.md"))}
+    summaries = {
+        posixpath.join(posixpath.dirname(path), target): label + strip_markup(rest)
+        for path in pages
+        if path.endswith(INDEX)
+        for label, target, rest in _LISTED_PAGE.findall(pages[path])
+    }
+    entries = [entry for path, text in pages.items() for entry in _list_entries(path, text, summaries.get(path, ""))]
+    return Index(entries, read_synonyms(pages.get(GLOSSARY, "")))
+
+
+def read_synonyms(glossary: str) -> dict[str, list[str]]:
+    """Each word of a row of the glossary leads to the words of its first column."""
+    synonyms: dict[str, list[str]] = {}
+    for first, second in _GLOSSARY_ROW.findall(glossary):
+        ours = _list_phrases(_REMARK.sub("", first))
+        for phrase in ours + _list_phrases(second):
+            known = synonyms.setdefault(phrase, [])
+            known += [word for word in ours if word != phrase and word not in known]
+    return {phrase: words for phrase, words in synonyms.items() if words}
+
+
+def _list_phrases(cell: str) -> list[str]:
+    return [stems for phrase in cell.lower().split(",") if (stems := join_stems(phrase).strip())]
+
+
+def _list_entries(path: str, markdown: str, summary: str) -> Iterator[Entry]:
+    sections = split_sections(markdown)
+    page = sections[0].title
+    title_stems, summary_stems = join_stems(page), join_stems(summary)
+    for section in sections:
+        yield Entry(
+            path=path,
+            anchor=section.anchor,
+            title=f"{page} › {section.title}" if section.level > 1 else page,
+            markdown=section.markdown,
+            weight=next(weight for pattern, weight in WEIGHTS if re.search(pattern, f"{path}#{section.anchor}")),
+            names=_find_names(section) if path.startswith("reference/") and not path.endswith(INDEX) else {},
+            title_stems=title_stems,
+            summary_stems=summary_stems,
+            heading_stems=join_stems(section.title),
+            text_stems=join_stems(strip_markup(section.markdown)),
+        )
+
+
+def _find_names(section: Section) -> dict[str, int]:
+    cells = " ".join(_FIRST_CELL.findall(section.markdown))
+    names = dict.fromkeys((name.lower() for name in _NAME.findall(cells) + _FUNCTION.findall(cells)), 1)
+    if found := _NAME_IN_HEADING.match(section.title):
+        names["".join(found.groups("")).strip().lower()] = 2
+    return names

@@ -1,0 +1,148 @@
+"""The ranking of the manual's search: BM25 over sections, with synonyms, phrases and exact names.
+
+The site has no Python. `docs/site/search.js` has the same functions, and a test compares their hits."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from functools import cache, partial
+from itertools import pairwise
+from typing import Final
+
+from msgspec import Struct
+
+from esb.manual.index import Entry, Index
+from esb.manual.sections import plain_text
+from esb.manual.stems import join_stems
+
+
+class Ranking(Struct, frozen=True):
+    """The numbers of the ranking. The site gets them with the index."""
+
+    heading: float = 3.0
+    """A word in the heading counts as so many in the text. Likewise the page's `title` and `summary`."""
+    title: float = 1.5
+    summary: float = 1.0
+    saturation: float = 1.6
+    """A word that is counted so often has half of its highest score."""
+    usual_length: int = 1000
+    shortest: float = 0.4
+    """The count of a word is divided by `shortest` plus the section's characters per `usual_length`."""
+    page: float = 0.35
+    """The share of a word's score that comes from the whole page."""
+    synonym: float = 1.0
+    pair: float = 0.3
+    """The worth of two typed words that also follow each other in the section."""
+    sentence: float = 1.5
+    """In the choice of a hit's line, a whole sentence is worth so many words more than a row or a line of code."""
+    max_words: int = 30
+    max_hits: int = 30
+    max_line: int = 200
+
+
+RANKING: Final = Ranking()
+AROUND_NAME: Final = r"^esb |[`\"'\[\]]|\.name\b|\(\)$"
+"""The parts of "esb plan", "[retry.NAME]" or "padLeft()" that are not the name."""
+SENTENCE_END: Final = r"\n|(?<=[a-z)]\.) (?=[A-Z]|esb)"
+
+
+class Hit(Struct, frozen=True):
+    """The best section of a page, and its best line."""
+
+    entry: Entry
+    line: str
+
+
+def search_manual(index: Index, text: str) -> list[Hit]:
+    """The best pages for any of the words."""
+    words = join_stems(text.lower()).split()[: RANKING.max_words]
+    choices = _list_choices(index, words)
+    scores = [round(score * 1e6) for score in _score_entries(index.entries, words, choices)]  # equal in both languages
+    order = sorted((n for n, score in enumerate(scores) if score), key=lambda n: -scores[n])
+    name = re.sub(AROUND_NAME, "", " ".join(text.lower().split()))
+    pages = _place_definition(index.entries, [index.entries[n] for n in order], name)
+    return [Hit(entry, _find_line(entry, name, choices)) for entry in pages[: RANKING.max_hits]]
+
+
+def _list_choices(index: Index, words: Sequence[str]) -> list[list[str]]:
+    """For each word, the texts to count: the word itself, then its synonyms. An unknown word is taken as a beginning."""
+    choices = []
+    for word in words:
+        known = any(f" {word} " in e.text_stems or f" {word} " in e.heading_stems for e in index.entries)
+        choices.append([f" {word} " if known or len(word) < 3 else f" {word}"])
+    for start in range(len(words)):
+        for end in range(start + 1, len(words) + 1):
+            for choice in choices[start:end]:
+                choice += [f" {ours} " for ours in index.synonyms.get(" ".join(words[start:end]), ())]
+    return choices
+
+
+def _score_entries(entries: Sequence[Entry], words: Sequence[str], choices: Sequence[Sequence[str]]) -> list[float]:
+    """A word scores by its best choice. A synonym is never worth more than the typed word, and it is worth less if the
+    manual itself uses that word often."""
+    measure = cache(partial(_measure, entries))
+    columns = []
+    for typed, *synonyms in choices:
+        limit, best = measure(typed)
+        best = [limit * strength for strength in best]
+        for rarity, strengths in map(measure, synonyms):
+            worth = RANKING.synonym * min(limit, rarity) * math.sqrt(limit / math.log(1 + len(entries)))
+            best = [max(score, worth * strength) for score, strength in zip(best, strengths, strict=True)]
+        columns.append(best)
+    for first, second in pairwise(words):
+        rarity, strengths = measure(f" {first} {second} ")
+        columns.append([RANKING.pair * rarity * strength for strength in strengths])
+    return [entry.weight * sum(column[n] for column in columns) for n, entry in enumerate(entries)]
+
+
+def _measure(entries: Sequence[Entry], phrase: str) -> tuple[float, list[float]]:
+    """The rarity of a phrase, and its strength from 0 to 1 in each section."""
+    counts = [
+        e.text_stems.count(phrase) / (RANKING.shortest + len(e.text_stems) / RANKING.usual_length)
+        + RANKING.heading * (phrase in e.heading_stems)
+        + RANKING.title * (phrase in e.title_stems)
+        + RANKING.summary * (phrase in e.summary_stems)
+        for e in entries
+    ]
+    strengths = [count / (count + RANKING.saturation) for count in counts]
+    sums = defaultdict[str, float](float)
+    sizes = Counter(entry.path for entry in entries)
+    for entry, strength in zip(entries, strengths, strict=True):
+        sums[entry.path] += strength
+    pages = {path: min(1.0, sums[path] / math.sqrt(size + 1)) for path, size in sizes.items()}
+    rarity = math.log(1 + len(entries) / (1 + sum(map(bool, counts))))
+    return rarity, [
+        (1 - RANKING.page) * strength + RANKING.page * pages[entry.path]
+        for entry, strength in zip(entries, strengths, strict=True)
+    ]
+
+
+def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: str) -> list[Entry]:
+    """The first section of each page. The definition of an exact name comes first, unless the best hit is a task with
+    this name in its heading."""
+    defining = [entry for entry in (*ranked, *entries) if name in entry.names]
+    best = max(defining, key=lambda entry: entry.names[name], default=None)
+    task = [entry for entry in ranked[:1] if entry.weight == 1 and join_stems(name) in entry.heading_stems]
+    pages: dict[str, Entry] = {}
+    for entry in [*task, best, *ranked] if best else ranked:
+        pages.setdefault(entry.path, entry)
+    return list(pages.values())
+
+
+def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:
+    """The line that defines the name, or else the first sentence with the most words."""
+    text = plain_text(entry.markdown)
+    if entry.names.get(name) == 1:
+        lines = [line for line in text.split("\n") if name in line.lower().partition(" · ")[0]]
+    else:
+        lines = re.split(SENTENCE_END, text)
+
+    def count_words(line: str) -> float:
+        stems = join_stems(line)
+        return sum(any(phrase in stems for phrase in choice) for choice in choices) + RANKING.sentence * line.endswith(".")
+
+    line = max(lines, key=count_words, default="")
+    return line if len(line) <= RANKING.max_line else line[: RANKING.max_line].rpartition(" ")[0] + " …"
