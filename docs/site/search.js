@@ -9,7 +9,7 @@
   function stem(word) {
     if (/^[a-z]+[A-Z]/.test(word)) return joinStems(`${word} ${word.replace(/(?=[A-Z])/g, " ")}`.toLowerCase()).trim();
     word = word.toLowerCase();
-    if (MANUAL.stop_words.includes(word)) return "";
+    if (word.length === 1 || MANUAL.stop_words.includes(word)) return "";
     word = MANUAL.irregular.get(word) ?? word;
     return MANUAL.suffix_rules.reduce((rest, [pattern, ending]) => rest.replace(new RegExp(pattern), ending), word);
   }
@@ -86,9 +86,9 @@
   }
 
   function findLine(entry, name, choices) {
-    const lines = entry.names[name] === 1
-      ? entry.text.split("\n").filter((line) => line.toLowerCase().split(" · ")[0].includes(name))
-      : entry.text.split(new RegExp(MANUAL.sentence_end));
+    const rows = entry.names[name] === 1 ? entry.text.split("\n").filter((row) => row.toLowerCase().includes(name)) : [];
+    rows.sort((a, b) => a.toLowerCase().indexOf(name) - b.toLowerCase().indexOf(name));
+    const lines = rows.length ? [rows[0]] : entry.text.split(new RegExp(MANUAL.sentence_end));
     const line = [...firstBest(lines, (line) => {
       const stems = joinStems(line);
       return sum(choices.map((choice) => choice.some((phrase) => stems.includes(phrase)))) + MANUAL.ranking.sentence * line.endsWith(".");

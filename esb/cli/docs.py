@@ -56,8 +56,8 @@ def find_text(name: str) -> str | None:
     if page := list_topics().get(name) or list_components().get(name):
         return format_page(page.read_text("utf-8"), page.parent)
     text = list_sections().get(name)
-    related = ", ".join(f"esb docs {topic}" for topic in list_topics() if f"-{name}-" in f"-{topic}-")
-    return text and text.rstrip() + (f"\n\nSee also: {related}" if related else "")
+    related = "".join(f"esb docs {topic}, " for topic in list_topics() if f"-{name}-" in f"-{topic}-")
+    return text and f"{text.rstrip()}\n\nSee also: {related}esb docs --search {name.replace('-', ' ')}"
 
 
 def find_section(topic: str, anchor: str) -> str | None:
@@ -67,7 +67,7 @@ def find_section(topic: str, anchor: str) -> str | None:
         return None
     rest = list(dropwhile(lambda section: section.anchor != anchor, split_sections(page.read_text("utf-8"))))
     shown = [*rest[:1], *takewhile(lambda section: section.level > rest[0].level, rest[1:])]
-    text = "\n".join(f"{'#' * section.level} {section.title}{section.markdown}" for section in shown)
+    text = "\n".join(f"{'#' * section.level} {section.heading}{section.markdown}" for section in shown)
     return f"{format_page(text, page.parent)}\n\nThe whole page: esb docs {topic}" if shown else None
 
 
@@ -152,5 +152,6 @@ def format_hits(typed: str, name: str) -> str:
 
 def _format_hit(hit: Hit) -> str:
     entry = hit.entry
-    place = topic_name(MANUAL / entry.path) + (f"#{entry.anchor}" if " › " in entry.title else "")
+    is_whole_topic = " › " not in entry.title and entry.path != INDEX
+    place = topic_name(MANUAL / entry.path) + ("" if is_whole_topic else f"#{entry.anchor}")
     return "\n  ".join(filter(None, (entry.title, hit.line, f"esb docs {place}")))

@@ -15,6 +15,7 @@ from esb.manual.sections import INDEX, Section, split_sections, strip_markup
 from esb.manual.stems import join_stems
 
 GLOSSARY: Final = "concepts/glossary.md"
+FUNCTIONS: Final = "reference/functions.md"
 WEIGHTS: Final = (
     (r"#from-\d+-to-\d+$|^reference/errors/", 0.45),
     (r"^(?!reference/(adapters|formats)/).*README|glossary|architecture|store-format", 0.5),
@@ -27,10 +28,9 @@ WEIGHTS: Final = (
 _LISTED_PAGE: Final = re.compile(r"^- \[([^\]]+)\]\(([^)#]+)\)(.*(?:\n  .*)*)", re.MULTILINE)
 _FIRST_CELL: Final = re.compile(r"\n\| (\[?`.*?) \|")
 _NAME: Final = re.compile(r"`\[*(?:esb )?([A-Za-z][\w. -]*?)(?:\.NAME)?(?:[`\]]| =)")
-_FUNCTION: Final = re.compile(r"(?:\b(?:math|regex|optional|cel|sets|lists|base64)\.)?\w+(?=\()")
-_NAME_IN_HEADING: Final = re.compile(
-    r"esb ([a-z -]+\b)|([A-Z]\d{3}) |(?:Step|Source|Target|Format) (\w+)$|\[+([\w.]+?)(?:\.\"?NAME\"?)?\]|([\w.]+)(?:$| =|\()"
-)
+_FUNCTION: Final = re.compile(r"(?=\b((?:[a-z]\w+\.)?\w+)\()")
+"""Finds both `math.abs` and `abs`."""
+_COMMAND_CODE_OR_CLASS: Final = re.compile(r"^esb ([a-z -]+\b)|^([A-Z]\d{3}) |^((?:[A-Z][a-z]+){2,}|[a-z_]+)$")
 _REMARK: Final = re.compile(r"\([^)]*\)|` (?:as|of) a [\w ]+")
 _GLOSSARY_ROW: Final = re.compile(r"^\| (?!our word|---)([^|]+)\|([^|]*)\|", re.MULTILINE)
 
@@ -99,7 +99,7 @@ def _list_entries(path: str, markdown: str, summary: str) -> Iterator[Entry]:
             title=f"{page} › {section.title}" if section.level > 1 else page,
             markdown=section.markdown,
             weight=next(weight for pattern, weight in WEIGHTS if re.search(pattern, f"{path}#{section.anchor}")),
-            names=_find_names(section) if path.startswith("reference/") and not path.endswith(INDEX) else {},
+            names=_find_names(path, section) if path.startswith("reference/") else {},
             title_stems=title_stems,
             summary_stems=summary_stems,
             heading_stems=join_stems(section.title),
@@ -107,9 +107,9 @@ def _list_entries(path: str, markdown: str, summary: str) -> Iterator[Entry]:
         )
 
 
-def _find_names(section: Section) -> dict[str, int]:
+def _find_names(path: str, section: Section) -> dict[str, int]:
     cells = " ".join(_FIRST_CELL.findall(section.markdown))
-    names = dict.fromkeys((name.lower() for name in _NAME.findall(cells) + _FUNCTION.findall(cells)), 1)
-    if found := _NAME_IN_HEADING.match(section.title):
-        names["".join(found.groups("")).strip().lower()] = 2
-    return names
+    functions = _FUNCTION.findall(section.markdown.partition("\n|")[2] if path == FUNCTIONS else cells)
+    in_heading = [*_NAME.findall(section.heading), *map("".join, _COMMAND_CODE_OR_CLASS.findall(section.title))]
+    names = dict.fromkeys(_NAME.findall(cells) + functions, 1) | dict.fromkeys(in_heading, 2)
+    return {name.strip().lower(): rank for name, rank in names.items()}

@@ -39,7 +39,7 @@ class Ranking(Struct, frozen=True):
     sentence: float = 1.5
     """In the choice of a hit's line, a whole sentence is worth so many words more than a row or a line of code."""
     max_words: int = 30
-    max_hits: int = 30
+    max_hits: int = 15
     max_line: int = 200
 
 
@@ -68,7 +68,7 @@ def search_manual(index: Index, text: str) -> list[Hit]:
 
 
 def _list_choices(index: Index, words: Sequence[str]) -> list[list[str]]:
-    """For each word, the texts to count: the word itself, then its synonyms. An unknown word is taken as a beginning."""
+    """The texts to count for each word: itself, then its synonyms. An unknown word is taken as a beginning."""
     choices = []
     for word in words:
         known = any(f" {word} " in e.text_stems or f" {word} " in e.heading_stems for e in index.entries)
@@ -135,14 +135,14 @@ def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: s
 def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:
     """The line that defines the name, or else the first sentence with the most words."""
     text = plain_text(entry.markdown)
-    if entry.names.get(name) == 1:
-        lines = [line for line in text.split("\n") if name in line.lower().partition(" · ")[0]]
-    else:
-        lines = re.split(SENTENCE_END, text)
+    rows = [row for row in text.split("\n") if name in row.lower()] if entry.names.get(name) == 1 else []
+    rows.sort(key=lambda row: row.lower().index(name))
+    lines = rows[:1] or re.split(SENTENCE_END, text)
 
     def count_words(line: str) -> float:
         stems = join_stems(line)
-        return sum(any(phrase in stems for phrase in choice) for choice in choices) + RANKING.sentence * line.endswith(".")
+        found = sum(any(phrase in stems for phrase in choice) for choice in choices)
+        return found + RANKING.sentence * line.endswith(".")
 
     line = max(lines, key=count_words, default="")
     return line if len(line) <= RANKING.max_line else line[: RANKING.max_line].rpartition(" ")[0] + " …"

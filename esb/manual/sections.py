@@ -21,6 +21,8 @@ class Section(Struct, frozen=True):
     """A heading, and the Markdown up to the next one."""
 
     level: int
+    heading: str
+    """With its markup."""
     title: str
     anchor: str
     markdown: str
@@ -32,7 +34,7 @@ def split_sections(markdown: str) -> list[Section]:
     headings = [found for found in _FENCE_OR_HEADING.finditer(text) if found[2]]
     ends = [*(found.start() for found in headings[1:]), len(text)]
     return [
-        Section(len(found[2]), strip_markup(found[3]), next_anchor(found[3], seen), text[found.end() : end])
+        Section(len(found[2]), found[3], strip_markup(found[3]), next_anchor(found[3], seen), text[found.end() : end])
         for found, end in zip(headings, ends, strict=True)
     ]
 

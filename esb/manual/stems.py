@@ -10,16 +10,15 @@ _ONLY_WORDS: Final = bytes(byte if bytes([byte]).isalnum() else ord(" ") for byt
 """A table for `bytes.translate`, which splits the manual five times as fast as a pattern."""
 _CAMEL_CASE: Final = re.compile(r"[a-z]+[A-Z]")
 
-_STOP_WORDS: Final = """a about an and any are as at be been by can could did do does e esb for from has have how i in
-into is it its me my need of on or our s should so some something t than that the their them there these they this to us
-want was we were what when where which who why will with would you your"""
+_STOP_WORDS: Final = """about already an and any anything are as at be been by can could did do does esb for from get has
+have how in into is it its me my need of on or our see should so some something than that the their them there these
+they this to us use used using want was we were what when where which who why will with would you your"""
 STOP_WORDS: Final = frozenset(_STOP_WORDS.split())
 
 IRREGULAR: Final = {
     "apis": "api", "broken": "break", "built": "build", "cannot": "no", "chosen": "choose", "doesn": "no", "don": "no",
     "email": "mail", "emails": "mail", "found": "find", "held": "hold", "hidden": "hide", "ids": "id", "kept": "keep",
-    "lost": "lose", "not": "no", "ran": "run", "resent": "resend", "sent": "send", "used": "use", "using": "use",
-    "written": "write",
+    "lost": "lose", "not": "no", "ran": "run", "resent": "resend", "sent": "send", "written": "write",
 }  # fmt: skip
 
 SUFFIX_RULES: Final = (
@@ -35,7 +34,8 @@ _RULES: Final = [(re.compile(pattern), replacement) for pattern, replacement in 
 
 
 def join_stems(text: str) -> str:
-    """The stems of a text without the stop words, each between spaces. Counting " dead letter " then finds a phrase."""
+    """The stems of a text between spaces, so that counting " dead letter " finds a phrase. Stop words and single
+    letters are left out."""
     words = text.encode("ascii", "replace").translate(_ONLY_WORDS).decode().split()
     return f" {' '.join(filter(None, map(_stem, words)))} "
 
@@ -45,7 +45,7 @@ def _stem(word: str) -> str:
     if _CAMEL_CASE.match(word):  # `padLeft` is also found by "pad" and "left"
         return join_stems(f"{word} {re.sub('(?=[A-Z])', ' ', word)}".lower()).strip()
     word = word.lower()
-    if word in STOP_WORDS:
+    if len(word) == 1 or word in STOP_WORDS:
         return ""
     word = IRREGULAR.get(word, word)
     for pattern, replacement in _RULES:

@@ -53,27 +53,39 @@ def test_every_shipped_component_and_every_command_is_a_topic() -> None:
     assert wanted - known == set()
 
 
-@pytest.mark.parametrize(
-    ("topic", "suggested"),
-    [
-        ("trubleshooting", "troubleshooting"),
-        ("rclone", "external-programs"),
-        ("sfpt", "sftp"),
-        ("dead letter", "replay"),
-    ],
-)
-def test_an_unknown_topic_ends_with_2_and_names_similar_ones(topic: str, suggested: str) -> None:
+@pytest.mark.parametrize(("topic", "suggested"), [("trubleshooting", "troubleshooting"), ("sfpt", "sftp")])
+def test_a_word_that_no_page_has_ends_with_2_and_names_similar_topics(topic: str, suggested: str) -> None:
     code, output = run_command("docs", topic)
     assert code == 2
-    assert re.match(rf'no topic "{topic}"; did you mean [^?]*{suggested}', output)
+    assert re.match(rf'no topic "{topic}", and no page has such a word; did you mean [^?]*{suggested}', output)
 
 
-@pytest.mark.parametrize(("word", "topic"), [("SQLite", "sql"), ("ssh", "sftp"), ("blocking", "write-a-plugin")])
-def test_a_word_that_is_no_topic_lists_the_pages_that_mention_it(word: str, topic: str) -> None:
-    code, output = run_command("docs", word)
-    first, *pages = output.splitlines()
-    assert (code, "split" in first) == (2, False)
-    assert topic in [line.split()[0] for line in pages]
+@pytest.mark.parametrize(
+    ("words", "topic"),
+    [("rclone", "external-programs"), ("ssh", "sftp"), ("blocking library", "write-a-plugin"), ("--search sftp", "sftp")],
+)
+def test_other_words_list_the_best_pages_with_a_line_and_a_command(words: str, topic: str) -> None:
+    code, output = run_command("docs", *words.split())
+    hits = [hit.splitlines() for hit in output.split("\n\n")]
+    assert (code, len(hits[0])) == (0, 3)
+    assert topic in [hit[-1].removeprefix("  esb docs ").partition("#")[0] for hit in hits]
+
+
+@pytest.mark.parametrize("words", ["disk full", "manual without a network", "esb manual", "max_age", "unknown step E203"])
+def test_the_command_of_a_hit_shows_its_section(words: str) -> None:
+    for title, *_, command in map(str.splitlines, run_command("docs", "--search", words)[1].split("\n\n")):
+        code, output = run_command(*command.split()[1:])
+        assert (code, output.splitlines()[0].lstrip("# ").replace("`", "")) == (0, title.rpartition(" › ")[2])
+
+
+def test_a_section_has_its_subsections_and_not_the_next_section() -> None:
+    _, output = run_command("docs", "write-a-plugin#the-rules")
+    assert re.findall(r"^##+ .*", output, re.MULTILINE)[:2] == ["## The rules", "### For targets"]
+    assert (output.count("\n## "), output.splitlines()[-1]) == (0, "The whole page: esb docs write-a-plugin")
+
+
+def test_too_many_words_are_refused() -> None:
+    assert run_command("docs", "word " * 31) == (2, "a search in the manual has at most 30 words\n")
 
 
 def test_a_command_points_to_the_pages_that_have_its_name_in_theirs() -> None:
@@ -82,7 +94,7 @@ def test_a_command_points_to_the_pages_that_have_its_name_in_theirs() -> None:
     assert "esb docs write-a-plugin" in output.splitlines()[-1]
 
 
-@pytest.mark.parametrize("topic", ["E999", "../README", "/etc", "*", "("])
+@pytest.mark.parametrize("topic", ["E999", "../xyzzy", "/", "*", "(", "#", "日本"])
 def test_an_unknown_code_a_path_or_a_pattern_is_no_topic(topic: str) -> None:
     code, output = run_command("docs", topic)
     assert (code, output.startswith(f'no topic "{topic}"')) == (2, True)

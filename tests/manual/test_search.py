@@ -1,0 +1,110 @@
+"""The search in the manual answers everyday questions, and finds exact names."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from support.paths import ROOT
+from support.questions import EVERYDAY_QUESTIONS
+
+from esb.cli import COMMANDS
+from esb.manual.index import GLOSSARY, build_index, read_synonyms
+from esb.manual.search import search_manual
+from esb.manual.sections import plain_text, split_sections
+from esb.manual.stems import join_stems
+
+
+def find(words: str, manual: Path = ROOT / "docs") -> list[str]:
+    return [f"{hit.entry.path}#{hit.entry.anchor}" for hit in search_manual(build_index(manual), words)]
+
+
+def write_manual(folder: Path, pages: dict[str, str]) -> Path:
+    for name, text in pages.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    return folder
+
+
+def test_one_of_the_first_three_hits_answers_an_everyday_question() -> None:
+    hits = {question: find(question)[:3] for question in EVERYDAY_QUESTIONS}
+    missed = {key: hits[key] for key in hits if not any(re.search(EVERYDAY_QUESTIONS[key], hit) for hit in hits[key])}
+    assert len(missed) <= 1, missed
+
+
+@pytest.mark.parametrize(
+    ("name", "place", "line"),
+    [
+        ("padLeft", "functions.md#texts", "padLeft(7"),
+        ("PADLEFT()", "functions.md#texts", "padLeft(7"),
+        ("regex.replace", "functions.md#patterns", "regex.replace("),
+        ("titleCase", "functions.md#texts", "titleCase()"),
+        ("pause_after", "#retryname-permanent", "pause_after · "),
+        ("[bus.outbox]", "#busoutbox", ""),
+        ("esb dead release", "commands.md#esb-dead-release", ""),
+        ("e203", "errors/E203.md", ""),
+        ("ClientPool", "#clientpool", ""),
+    ],
+)
+def test_an_exact_name_finds_its_definition_first(name: str, place: str, line: str) -> None:
+    assert place in find(name)[0]
+    assert line in search_manual(build_index(ROOT / "docs"), name)[0].line
+
+
+def test_every_command_and_every_code_is_a_name() -> None:
+    names = {name for entry in build_index(ROOT / "docs").entries for name in entry.names}
+    codes = {page.stem.lower() for page in (ROOT / "docs" / "reference" / "errors").glob("*.md")}
+    assert {*COMMANDS, *codes} - names == set()
+
+
+def test_tasks_come_before_the_reference_and_error_codes_and_upgrade_notes_come_last(tmp_path: Path) -> None:
+    text = "# Page\n\n## {}\n\nA quorum decides.\n"
+    pages = dict.fromkeys(("reference/errors/E100.md", "reference/a.md", "tasks/z.md"), text.format("One"))
+    hits = find("quorum", write_manual(tmp_path, pages | {"tasks/upgrade.md": text.format("From 0.1 to 0.2")}))
+    assert hits[:2] == ["tasks/z.md#one", "reference/a.md#one"]
+    assert len(hits) == 4
+
+
+def test_any_word_its_beginning_or_a_usual_word_of_the_glossary_finds_a_page(tmp_path: Path) -> None:
+    glossary = "# Glossary\n\n| our word | usual word |\n| --- | --- |\n| [dead letter](a.md) (`dead`) | error queue, DLQ |\n"
+    manual = write_manual(tmp_path, {GLOSSARY: glossary, "tasks/a.md": "# A\n\n## B\n\nRelease dead letters.\n"})
+    for words in ("releasing xyzzy", "lett", "dlq", "Error queues"):
+        assert "tasks/a.md#b" in find(words, manual), words
+    assert "tasks/a.md#b" not in find("error", manual)
+    assert find("the of", manual) == []
+
+
+def test_the_glossary_has_the_words_of_people_from_other_products() -> None:
+    synonyms = read_synonyms((ROOT / "docs" / GLOSSARY).read_text())
+    for usual, ours in {"destination": "target", "DataWeave": "map", "daemon": "service", "filter": "keep"}.items():
+        assert join_stems(ours).strip() in synonyms[join_stems(usual).strip()]
+
+
+@pytest.mark.parametrize(
+    "forms",
+    [
+        "map maps mapping mapped",
+        "retry retries retried retrying",
+        "configure configured configuration",
+        "deliver delivery deliveries delivered",
+        "valid validate validation",
+        "keep kept keeps",
+        "mail e-mail email E-Mails",
+        "process processes processing",
+        "RabbitMQ rabbitmq",
+    ],
+)
+def test_the_forms_of_a_word_have_one_stem(forms: str) -> None:
+    assert len(set(join_stems(forms).split())) == 1
+
+
+def test_different_words_keep_different_stems() -> None:
+    words = "http https not note time timer str string sign signature"
+    assert len(set(join_stems(words).split())) == len(words.split())
+
+
+def test_the_text_of_a_section_has_no_markup_and_a_comment_in_code_is_no_heading() -> None:
+    page = "# T\n\nSee [the `[bus]`](a.md#b)\nand **this**.\n\n```sh\n# one\ntwo\n```\n\n| k | v |\n| --- | --- |\n| `a\\|b` | c |\n"
+    (section,) = split_sections(page)
+    assert plain_text(section.markdown).splitlines() == ["See the [bus] and this.", "# one", "two", "a|b · c"]
