@@ -1,4 +1,4 @@
-// The search of the site. It ranks as esb/manual/search.py does, whose functions and comments have the same names.
+// The search of the site. It ranks as esb/manual/search.py does, where the functions are explained.
 // build.py writes the index, the rules for stems and the numbers of the ranking into search-index.js, as `MANUAL`.
 "use strict";
 (() => {
@@ -45,7 +45,7 @@
     const columns = choices.map(([typed, ...synonyms]) => {
       const [limit, own] = measure(typed);
       return synonyms.map(measure).reduce((best, [rarity, strengths]) => {
-        const worth = ranking.synonym * Math.min(limit, rarity) * Math.sqrt(limit / Math.log(1 + entries.length));
+        const worth = Math.min(limit, rarity) * Math.sqrt(limit / rarityOf(0));
         return best.map((score, n) => Math.max(score, worth * strengths[n]));
       }, own.map((strength) => limit * strength));
     });
@@ -69,11 +69,14 @@
       const { total, size } = pages.get(entry.path) ?? { total: 0, size: 0 };
       pages.set(entry.path, { total: total + strengths[n], size: size + 1 });
     });
-    const rarity = Math.log(1 + entries.length / (1 + counts.filter(Boolean).length));
-    return [rarity, entries.map((entry, n) => {
+    return [rarityOf(counts.filter(Boolean).length), entries.map((entry, n) => {
       const { total, size } = pages.get(entry.path);
       return (1 - ranking.page) * strengths[n] + ranking.page * Math.min(1, total / Math.sqrt(size + 1));
     })];
+  }
+
+  function rarityOf(found) {
+    return Math.log(1 + MANUAL.entries.length / (1 + found)) ** MANUAL.ranking.rarity;
   }
 
   function placeDefinition(ranked, name) {

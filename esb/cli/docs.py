@@ -97,9 +97,7 @@ def list_topics() -> dict[str, Path]:
     """The pages by topic, without the error pages. The index of a folder comes before its pages."""
     pages = [page for page in MANUAL.glob("*/**/*.md") if page.parent.name != "errors"]
     parts = [Path(path).parent.name for _, path in _LINK.findall((MANUAL / INDEX).read_text("utf-8"))]
-    pages.sort(
-        key=lambda page: (parts.index(page.relative_to(MANUAL).parts[0]), page.parent, page.name != INDEX, page)
-    )
+    pages.sort(key=lambda page: (parts.index(page.relative_to(MANUAL).parts[0]), page.parent, page.name != INDEX, page))
     return {topic_name(page): page for page in pages}
 
 

@@ -18,7 +18,7 @@ GLOSSARY: Final = "concepts/glossary.md"
 FUNCTIONS: Final = "reference/functions.md"
 WEIGHTS: Final = (
     (r"#from-\d+-to-\d+$|^reference/errors/", 0.45),
-    (r"^(?!reference/(adapters|formats)/).*README|glossary|architecture|store-format", 0.5),
+    (r"^(?!reference/(adapters|formats)/).*README|glossary|architecture|store-format", 0.6),
     (r"^reference/plugins/", 0.7),
     (r"^(tasks|getting-started)/", 1.0),
     (r"", 0.85),

@@ -22,19 +22,20 @@ from esb.manual.stems import join_stems
 class Ranking(Struct, frozen=True):
     """The numbers of the ranking. The site gets them with the index."""
 
-    heading: float = 3.0
+    heading: float = 4.5
     """A word in the heading counts as so many in the text. Likewise the page's `title` and `summary`."""
-    title: float = 1.5
+    title: float = 2.5
     summary: float = 1.0
-    saturation: float = 1.6
+    saturation: float = 3.0
     """A word that is counted so often has half of its highest score."""
-    usual_length: int = 1000
+    usual_length: int = 600
     shortest: float = 0.4
     """The count of a word is divided by `shortest` plus the section's characters per `usual_length`."""
     page: float = 0.35
     """The share of a word's score that comes from the whole page."""
-    synonym: float = 1.0
-    pair: float = 0.3
+    rarity: float = 0.75
+    """The exponent of a word's rarity. Below 1, a rare word such as "single" does not outweigh the subject."""
+    pair: float = 0.25
     """The worth of two typed words that also follow each other in the section."""
     sentence: float = 1.5
     """In the choice of a hit's line, a whole sentence is worth so many words more than a row or a line of code."""
@@ -89,7 +90,7 @@ def _score_entries(entries: Sequence[Entry], words: Sequence[str], choices: Sequ
         limit, best = measure(typed)
         best = [limit * strength for strength in best]
         for rarity, strengths in map(measure, synonyms):
-            worth = RANKING.synonym * min(limit, rarity) * math.sqrt(limit / math.log(1 + len(entries)))
+            worth = min(limit, rarity) * math.sqrt(limit / _rarity(len(entries), 0))
             best = [max(score, worth * strength) for score, strength in zip(best, strengths, strict=True)]
         columns.append(best)
     for first, second in pairwise(words):
@@ -113,11 +114,14 @@ def _measure(entries: Sequence[Entry], phrase: str) -> tuple[float, list[float]]
     for entry, strength in zip(entries, strengths, strict=True):
         sums[entry.path] += strength
     pages = {path: min(1.0, sums[path] / math.sqrt(size + 1)) for path, size in sizes.items()}
-    rarity = math.log(1 + len(entries) / (1 + sum(map(bool, counts))))
-    return rarity, [
+    return _rarity(len(entries), sum(map(bool, counts))), [
         (1 - RANKING.page) * strength + RANKING.page * pages[entry.path]
         for entry, strength in zip(entries, strengths, strict=True)
     ]
+
+
+def _rarity(sections: int, found: int) -> float:
+    return math.pow(math.log(1 + sections / (1 + found)), RANKING.rarity)
 
 
 def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: str) -> list[Entry]:

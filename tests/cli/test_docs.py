@@ -62,7 +62,12 @@ def test_a_word_that_no_page_has_ends_with_2_and_names_similar_topics(topic: str
 
 @pytest.mark.parametrize(
     ("words", "topic"),
-    [("rclone", "external-programs"), ("ssh", "sftp"), ("blocking library", "write-a-plugin"), ("--search sftp", "sftp")],
+    [
+        ("rclone", "external-programs"),
+        ("ssh", "sftp"),
+        ("blocking library", "write-a-plugin"),
+        ("--search sftp", "sftp"),
+    ],
 )
 def test_other_words_list_the_best_pages_with_a_line_and_a_command(words: str, topic: str) -> None:
     code, output = run_command("docs", *words.split())
@@ -71,7 +76,9 @@ def test_other_words_list_the_best_pages_with_a_line_and_a_command(words: str, t
     assert topic in [hit[-1].removeprefix("  esb docs ").partition("#")[0] for hit in hits]
 
 
-@pytest.mark.parametrize("words", ["disk full", "manual without a network", "esb manual", "max_age", "unknown step E203"])
+@pytest.mark.parametrize(
+    "words", ["disk full", "manual without a network", "esb manual", "max_age", "unknown step E203"]
+)
 def test_the_command_of_a_hit_shows_its_section(words: str) -> None:
     for title, *_, command in map(str.splitlines, run_command("docs", "--search", words)[1].split("\n\n")):
         code, output = run_command(*command.split()[1:])

@@ -67,7 +67,9 @@ def test_tasks_come_before_the_reference_and_error_codes_and_upgrade_notes_come_
 
 
 def test_any_word_its_beginning_or_a_usual_word_of_the_glossary_finds_a_page(tmp_path: Path) -> None:
-    glossary = "# Glossary\n\n| our word | usual word |\n| --- | --- |\n| [dead letter](a.md) (`dead`) | error queue, DLQ |\n"
+    glossary = (
+        "# Glossary\n\n| our word | usual word |\n| --- | --- |\n| [dead letter](a.md) (`dead`) | error queue, DLQ |\n"
+    )
     manual = write_manual(tmp_path, {GLOSSARY: glossary, "tasks/a.md": "# A\n\n## B\n\nRelease dead letters.\n"})
     for words in ("releasing xyzzy", "lett", "dlq", "Error queues"):
         assert "tasks/a.md#b" in find(words, manual), words
