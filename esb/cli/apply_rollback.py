@@ -115,7 +115,8 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 @json_option
 def rollback(config_hash: str, why: str | None, update: bool | None, file: Path | None, as_json: bool) -> None:
     """Go back to the previous configuration at once, or to the one with this hash in `esb history`. The files on disk
-    are not changed, and a restart does not use them until they change."""
+    are not changed, and a restart does not use them until they change. The status is "degraded" while they differ from
+    the running configuration."""
     response: Applied = call_api(file, "POST", "/rollback", {"table": config_hash, "reason": why}, local=False)
     _finish_change(file, response, as_json, update, why)
 
@@ -125,6 +126,7 @@ def _finish_change(file: Path | None, response: Applied, as_json: bool, update: 
     print_response(response, as_json, _print_config)
     if response["disk"]:
         print_line(f"! {response['disk']}", err=True)
+        print_line('! until then esb status says "degraded"; messages are processed as usual', err=True)
     for item in response["back"]:
         homeless = counted(item["homeless"], "delivery is", "deliveries are")
         result = f"{homeless} parked for {item['target']}, which exists again"

@@ -1,4 +1,4 @@
-"""Names messages by their business keys in the output for a person. A pipe gets the same lines as without names."""
+"""Names messages by their business keys in the output for a person. Lists in a pipe have no names."""
 
 from __future__ import annotations
 
@@ -34,11 +34,12 @@ class Names(Struct, frozen=True):
         return f"{name} ({id})" if (name := self.known.get(id[:36])) else id
 
 
-def read_names(file: Path | Config | None, ids: Iterable[str]) -> Names:
-    """Asks the bus. A failure leaves the ids without names: the command has its result already."""
+def read_names(file: Path | Config | None, ids: Iterable[str], *, always: bool = False) -> Names:
+    """Asks the bus; for a pipe only with `always`. A failure leaves the ids without names: the command has
+    its result already."""
     known: dict[str, str] = {}
     with suppress(CommandError):
-        for batch in batch_ids(ids) if is_interactive() else ():
+        for batch in batch_ids(ids) if always or is_interactive() else ():
             known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
     return Names(known)
 

@@ -16,7 +16,6 @@ from esb.admin.changes.config_plan import (
     BadMove,
     PlanJson,
     build_plan,
-    count_impact,
     describe_impact,
     describe_warnings,
     parse_moves,
@@ -30,7 +29,7 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_next, print_other_nodes, print_outdated, print_response, print_table
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line
-from esb.errors import ConfigError, StoreError
+from esb.errors import ConfigError, StoreError, counted
 from esb.redaction import printable
 
 
@@ -111,16 +110,17 @@ def print_plan(response: ShownPlan) -> None:
 
 
 def print_impact(impact: ImpactJson) -> None:
-    """Prints "37 of 5000 go elsewhere, 12 get another body, 3 now fail", then each group with examples."""
+    """Prints the summary, then each group with examples. An example has its business key, or else its id."""
     for line in describe_impact(impact):
         print_line(line)
     groups = sorted(impact["groups"], key=lambda group: -group["count"])
-    names = read_names(typed_file(), [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]])
+    names = read_names(typed_file(), [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]], always=True)
     for group in groups[:MAX_SHOWN]:
-        about = f"route {group['route']} ({group['owner']}): {printable(group['what'])}"
-        print_line(f"{count_impact(group['count'], group['kind'])}, {about}")
+        effect = printable(group["effect"] or f"change: {group['what']}")
+        print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")
         for line in group["details"]:
             print_line(f"    {line}")
-        print_line(f"    for example {' '.join(map(names.label, group['examples']))}")
+        examples = dict.fromkeys(names.known.get(uid, uid) for uid in group["examples"])
+        print_line(f"    for example {'; '.join(examples)}")
     if len(groups) > MAX_SHOWN:
         print_line(f"and {len(groups) - MAX_SHOWN} more groups; --json shows all")

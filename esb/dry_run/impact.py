@@ -40,6 +40,7 @@ DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
 
 FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
+_STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
 MAX_EXAMPLES: Final = 3
 """Messages that are named as examples of one difference."""
 
@@ -60,6 +61,12 @@ class Destination(Struct, frozen=True):
     def __str__(self) -> str:
         return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
 
+    def describe(self, go: str = "go", be: str = "be") -> str:
+        """Says "go to erp", or "be dropped (has not paid)"."""
+        if self.targets:
+            return f"{go} {self}"
+        return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
+
 
 class Difference(Struct, frozen=True):
     """The difference of one message. `what` is the same text for all messages that differ in the same way."""
@@ -69,6 +76,24 @@ class Difference(Struct, frozen=True):
     details: Callable[[Mask], tuple[str, ...]] = lambda mask: ()
     after: Destination = Destination()
     before: Destination = Destination()
+
+    @property
+    def effect(self) -> str:
+        """The end of a sentence that begins with "3 messages would"."""
+        after, before = self.after, self.before
+        match self.kind:
+            case "fails":
+                return f"fail and {after.describe()}"
+            case "passes":
+                return f"no longer fail, and {after.describe()}"
+            case "body":
+                return f"go {self.what} with different content"
+            case "elsewhere" if after.targets and before.targets:
+                return f"go {after}, not {before}"
+            case "otherwise" if after == before == Destination():
+                return f"differ in {self.what}"
+            case _:
+                return f"{after.describe()} instead of {before.describe('going', 'being')}"
 
 
 class ComparedMessage(Struct, frozen=True):
@@ -89,6 +114,8 @@ class DifferenceGroup(Struct):
     count: int = 0
     examples: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
+    effect: str = ""
+    """As in `Difference`. Empty in the results that an earlier release has saved for a canary."""
 
 
 class Impact(Struct):
@@ -132,8 +159,6 @@ class ImpactComparison:
         self._groups: dict[tuple[str, DifferenceKind, str], DifferenceGroup] = {}
         self._changed_templates = _find_changed_templates(before.config, after.config)
         self.impact = Impact()
-        self.differences: list[Difference] = []
-        """The first difference of each group that this comparison has added."""
 
     def resume(self, impact: Impact) -> None:
         """Continues from an earlier result."""
@@ -182,11 +207,11 @@ class ImpactComparison:
         group = self._groups.get(key)
         if group is None:
             owner = self._after.config.routes[row.route].owner
+            details = shift.details(seen.hidden_by(self._mask))
             group = self._groups[key] = DifferenceGroup(
-                row.route, owner, shift.kind, shift.what, details=shift.details(seen.hidden_by(self._mask))
+                row.route, owner, shift.kind, shift.what, details=details, effect=shift.effect
             )
             self.impact.groups.append(group)
-            self.differences.append(shift)
         group.count += 1
         if len(group.examples) < self._max_examples:
             group.examples = (*group.examples, uid)
@@ -196,7 +221,8 @@ class ImpactComparison:
         old, new = _failures(before), _failures(after)
         if new != old and new.total() >= old.total():
             first = next(item for item in after.with_inner() if _failure(item) in new - old)
-            return Difference("fails", str(_end_of(first)), lambda mask: (mask.text(first.reason),))
+            end = _end_of(first)
+            return Difference("fails", str(end), lambda mask: (mask.text(first.reason),), after=end)
         if new != old:
             first = next(item for item in before.with_inner() if _failure(item) in old - new)
             return _moved("passes", _destination(after), _end_of(first))

@@ -189,13 +189,33 @@ def test_a_plan_is_printed_as_text(shop: Shop) -> None:
     assert output.exit_code == 0, output.output
     for line in (
         "restart needed\tbus\t\thttp: 127.0.0.1:8099, was 127.0.0.1:8080",
-        "of the last 6 messages 1 goes to other targets",
-        "1 goes to other targets, route orders (orders@example.org): to bank, was to erp",
+        "1 of the last 6 messages would change",
+        "route orders (orders@example.org): 1 message would go to bank, not to erp",
         f"    for example {shop.orders[50]}",
         "! restart needed",
         "next: restart the bus",
     ):
         assert line in output.output
+
+
+def test_the_effects_are_sentences_and_name_messages_by_their_keys(tmp_path: Path) -> None:
+    config = CONFIG.replace('owner = "orders@example.org"', 'keys = { order = "{body.id}" }')
+    bus = CommandBus(tmp_path, config)
+    with bus.running():
+        for number, total in ((4711, 200), (4712, 200), (4713, 1)):
+            bus.accepted("orders", json.dumps({"id": number, "total": total}))
+        changed = config.replace('to = ["bank"]', 'drop = "has not paid"')
+        (tmp_path / "routes.toml").write_text(changed.replace("otherwise = true", 'when = "body.total == 2"'))
+        running = bus.call("plan").stdout
+    assert running.splitlines()[-6:] == [
+        "3 of the last 3 messages would change, and 1 of them would fail",
+        "route orders (sales@example.org): 2 messages would be dropped (has not paid) instead of going to bank",
+        "    for example order 4712; order 4711",
+        "route orders (sales@example.org): 1 message would fail and be parked (no case is true)",
+        "    no case is true",
+        "    for example order 4713",
+    ]
+    assert bus.call("plan").stdout == running, "the store of a stopped bus has the keys too"
 
 
 def test_a_stopped_bus_is_compared_with_the_configuration_that_ran_last(tmp_path: Path) -> None:

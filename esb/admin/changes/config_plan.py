@@ -35,14 +35,10 @@ from esb.errors import EsbError, counted
 from esb.plugin.registry import Registry
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {
-    "fails": "now fail", "passes": "no longer fail", "elsewhere": "go to other targets",
-    "body": "get another body", "otherwise": "have other differences",
+    "fails": "would fail", "passes": "would pass", "elsewhere": "different destination",
+    "body": "different content", "otherwise": "other differences",
 }  # fmt: skip
-"""The changes in the outcome of messages, in words."""
-_IMPACT_ON_ONE: Mapping[DifferenceKind, str] = {
-    "fails": "now fails", "passes": "no longer fails", "elsewhere": "goes to other targets",
-    "body": "gets another body", "otherwise": "has other differences",
-}  # fmt: skip
+"""The label of each kind of difference."""
 
 EFFECT_WORDS = {"refuse": "restart needed"}
 """The effects of a change that are printed in other words than `--json` has."""
@@ -241,24 +237,28 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
         yield "! plugins have changed since esb was started: the effect of their code is not shown"
 
 
-def count_impact(count: int, kind: DifferenceKind) -> str:
-    """Says "1 now fails" or "3 now fail"."""
-    return f"{count} {(_IMPACT_ON_ONE if count == 1 else IMPACT_WORDS)[kind]}"
+def count_tested(count: int, impact: ImpactJson) -> str:
+    """Says "12 of the last 5000 messages", or "the last message" if only one was tested."""
+    return "the last message" if impact["looked"] == 1 else f"{count or 'none'} of the last {impact['looked']} messages"
 
 
 def describe_impact(impact: ImpactJson) -> Iterator[str]:
-    """Says "of the last 5000 messages 12 get another body, 3 now fail", then which ones could not be tested."""
-    changes = [count_impact(n, kind) for kind, n in impact["counts"].items() if n]
+    """Says "15 of the last 5000 messages would change, and 3 of them would fail", then which ones were not tested."""
     if not impact["looked"]:
         yield "no stored message to test the change with"
         return
-    tested = "1 message" if impact["looked"] == 1 else f"the last {impact['looked']} messages"
-    yield f"of {tested} {', '.join(changes) or 'none would change'}"
+    changed, failed = sum(impact["counts"].values()), impact["counts"].get("fails", 0)
+    if not changed and impact["looked"] == 1:
+        yield "the last message would not change"
+    elif failed and failed == changed:
+        yield f"{count_tested(failed, impact)} would fail"
+    else:
+        yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
     for name, why in (
-        ("bare", "were not tested: their bodies are deleted"),
-        ("untried", "were not tested: a configuration does not run their route here, or its schema registry fails"),
-        ("cut", f"have many parts: only the first ones were compared, {MAX_CHUNK_PARTS} at most"),
-        ("unknown", "were not tested: the change sends requests to another system, whose replies are not known"),
+        ("bare", "not tested: the body is deleted"),
+        ("untried", "not tested: a configuration does not run the route here, or its schema registry fails"),
+        ("cut", f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
+        ("unknown", "not tested: the change sends requests to another system, whose replies are not known"),
     ):
         if count := impact.get(name):
-            yield f"{count} {why}"
+            yield f"{counted(count, 'message was', 'messages were')} {why}"

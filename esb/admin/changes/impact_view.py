@@ -27,6 +27,7 @@ class DifferenceGroupJson(TypedDict):
     count: int
     examples: Sequence[str]
     details: Sequence[str]
+    effect: str
 
 
 class ImpactJson(TypedDict):
@@ -45,6 +46,7 @@ class ImpactJson(TypedDict):
 def hide_in_impact(impact: ImpactJson) -> ImpactJson:
     """The impact of a change without the values of its examples."""
     groups: list[DifferenceGroupJson] = [
-        {**group, "what": hide_quoted(group["what"]), "details": []} for group in impact["groups"]
+        {**group, "what": hide_quoted(group["what"]), "effect": hide_quoted(group["effect"]), "details": []}
+        for group in impact["groups"]
     ]
     return {**impact, "groups": groups}

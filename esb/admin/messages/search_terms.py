@@ -42,12 +42,13 @@ async def name_in_search(control: ControlBus, search: Search, query: str, redact
 
 
 def _list_readings(query: str) -> list[tuple[str, str]]:
-    """The text as a value of any key, and as `NAME=VALUE`, `NAME: VALUE` or `NAME VALUE`. Of a title with several keys
-    the first one counts."""
+    """The text as a value of any key, and as `NAME=VALUE`, `NAME: VALUE`, `NAME#VALUE` or `NAME VALUE`. Of a title with
+    several keys the first one is used. A value with a leading "#" is also read without it."""
     readings = [("", query)]
     for text in (query, query.partition(", ")[0]):
-        for name, *rest in (text.split("=", 1), text.split(":", 1), text.split(None, 1) or [""]):
+        for name, *rest in (text.split("=", 1), text.split(":", 1), text.split("#", 1), text.split(None, 1) or [""]):
             readings += [(fold_text(name.strip()), value.strip()) for value in rest if name and value.strip()]
+    readings += [(name, bare) for name, value in readings if value[:1] == "#" and (bare := value[1:].strip())]
     return list(dict.fromkeys(readings))
 
 

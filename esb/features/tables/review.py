@@ -7,16 +7,23 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from esb.admin.changes.config_plan import DEFAULT_LAST, MAX_SHOWN, count_waiting, describe_impact, impact_json
+from esb.admin.changes.config_plan import (
+    DEFAULT_LAST,
+    MAX_SHOWN,
+    count_tested,
+    count_waiting,
+    describe_impact,
+    impact_json,
+)
 from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.store_access import open_read_access
-from esb.dry_run.impact import Destination, Difference, ImpactComparison, compare_newest
+from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, DecodeError, Problem, counted
+from esb.errors import ConfigError, DecodeError, Problem
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
@@ -28,7 +35,6 @@ from esb.features.tables.responses import CellProblem, Review
 from esb.features.tables.table import Row, Table, is_blank
 from esb.features.tables.trial import open_version, running_replanner
 from esb.features.tables.views import describe_tables
-from esb.redaction import hide_quoted
 
 MAX_NAMED: Final = 20
 """Messages that are named for each effect."""
@@ -105,45 +111,21 @@ async def _add_effects(
     review["summary"] = list(describe_impact(impact))
     if bus.cluster.node.is_clustered:
         review["summary"].append("messages that other machines have accepted were not tested")
-    effects = (_describe_effect(item) for item in comparison.differences)
-    pairs = zip(impact["groups"], map(hide_quoted, effects) if request.get("withhold") else effects, strict=True)
-    groups, names = sorted(pairs, key=lambda pair: -pair[0]["count"])[:MAX_SHOWN], dict[str, str]()
+    groups, names = sorted(impact["groups"], key=lambda group: -group["count"])[:MAX_SHOWN], dict[str, str]()
     for store in stores:
         with open_read_access(store) as access:
-            ids = [id for group, _ in groups for id in group["examples"]]
+            ids = [id for group in groups for id in group["examples"]]
             names |= await name_messages(ControlBus(bus.config, access, None), ids)
-    tested = f"of the last {counted(impact['looked'], 'message')}"
     review["effects"] = [
         {
-            "text": f"{group['count']} {tested} would {effect}" + f" (route {group['route']})" * (len(routes) > 1),
+            "text": f"{count_tested(group['count'], impact)} would {group['effect']}"
+            + f" (route {group['route']})" * (len(routes) > 1),
             "kind": group["kind"],
             "count": group["count"],
             "details": list(group["details"]),
             "messages": [{"id": id, "name": names.get(id, "")} for id in group["examples"]],
         }
-        for group, effect in groups
+        for group in groups
     ]
     waiting, targets = await asyncio.to_thread(count_waiting, stores), await asyncio.to_thread(targets_of, table)
     review["waiting"] = [{"target": name, "waiting": waiting[name]} for name in targets if waiting.get(name)]
-
-
-def _describe_destination(end: Destination, go: str = "go", be: str = "be") -> str:
-    """Puts a verb before "to erp", or before a state and its reason."""
-    return f"{go} {end}" if end.targets else f"{be} {end.state}" + f" ({end.why})" * bool(end.why)
-
-
-def _describe_effect(difference: Difference) -> str:
-    what, after, before = difference.what, difference.after, difference.before
-    match difference.kind:
-        case "elsewhere" if after.targets and before.targets:
-            return f"go {after}, not {before}"
-        case "elsewhere":
-            return f"{_describe_destination(after)} instead of {_describe_destination(before, 'going', 'being')}"
-        case "body":
-            return f"go {what} with other content"
-        case "fails":
-            return f"fail: {what}"
-        case "passes":
-            return f"no longer fail, and {_describe_destination(after)}"
-        case "otherwise":
-            return f"differ in this: {what}"

@@ -204,6 +204,7 @@ async def test_a_key_or_an_id_is_found_as_people_type_it(
             "order 4702": [plain], "Order: 4702": [plain], "order 4702, plant 7": [plain], "plant 4702": [],
             "p-4725-3": [third], "P-4725": [fourth, third], "ORDER p-47": [fourth, third], "4725": [], "p%": [],
             "öL 7": [oil], "order ÖL": [oil], "470": [named, plain], ", ": [], "order=": [],
+            "Order #4702": [plain], "order#4702": [plain], "#4702": [plain], "order # 4702": [plain], "#": [],
             f"…{third[-12:]}": [third], third[:23].upper(): [third],
         }  # fmt: skip
         assert {text: await find(bus, q=text) for text in expected} == expected

@@ -62,7 +62,7 @@ async def test_a_form_is_approved_while_an_admin_edits_the_text(browser: Browser
         await sign_in(tab, "ada")
         await press(tab, "Edit of routes.toml", "+[route.acme]", "conflict")
         await press(tab, "Keep both changes", "no errors")
-        await press(tab, "Show the plan", "another body")
+        await press(tab, "Show the plan", "with different content")
         await press(tab, "Apply", "is running")
         assert "acme" in bus.harness.bus.config.routes
         assert (tmp_path / "routes.toml").read_text().startswith(CONFIG.replace("number =", "order_no ="))

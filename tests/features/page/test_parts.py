@@ -97,7 +97,7 @@ async def test_no_page_shows_a_login_and_the_plan_no_payload_without_the_right(t
         pages = [await (await bus.client.get(path, headers=bearer("carl"))).text() for path in paths]
     assert ["X-Team" in pages[0], "X-Team" in pages[1], "the value is hidden" in pages[2]] == [True] * 3
     assert re.findall(rf"literal-\d|{SECRET}|sha256:\w+|scrypt\S+", "".join(pages)) == []
-    assert "1 gets another body" in pages[2]
+    assert "with different content" in pages[2]
     assert "was 987" not in pages[2]
 
 

@@ -117,7 +117,8 @@ async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_
         change_file(tmp_path, '"body.total"', '"body.total * 100"')
         await viewer.goto("/ui/config")
         await viewer.get_by_role("link", name="Show the plan").click()
-        await expect(viewer.locator("#impact")).to_contain_text("5 messages 2 go to other targets, 3 get another body")
+        await expect(viewer.locator("#impact")).to_contain_text("5 of the last 5 messages would change")
+        await expect(viewer.locator("#impact")).to_contain_text("Would go to erp with different content")
         await expect(viewer.locator("#apply")).to_contain_text("can be applied when it has 1 signature")
         await check_page(viewer, "plan")
 

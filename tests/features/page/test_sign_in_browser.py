@@ -8,6 +8,7 @@ import pytest
 from playwright.async_api import Browser, expect
 from support.identity_provider import IdentityProvider
 from support.page_bus import check_accessibility, open_page_bus, open_tab, take_screenshots
+from support.page_steps import sign_in
 from support.users import PASSWORD, USERS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -38,6 +39,18 @@ async def test_a_user_mistypes_signs_in_and_signs_out(browser: Browser, tmp_path
         await expect(tab.get_by_role("heading", name="Sign in to esb")).to_be_visible()
         await tab.goto("/")
         await expect(tab.get_by_label("User")).to_be_visible()
+
+
+async def test_sign_out_is_in_view_on_a_small_screen(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, f"esb = 1\n{USERS}") as bus, open_tab(browser, bus.url) as tab:
+        await sign_in(tab, "/", "otto")
+        await expect(tab).to_have_title("Overview · esb")
+        for width, height in ((1366, 768), (1366, 650), (768, 1024), (768, 600)):
+            await tab.set_viewport_size({"width": width, "height": height})
+            if height == 1024:
+                await tab.get_by_role("button", name="Menu").click()
+            await tab.screenshot(path=f"/tmp/ww/s{width}-{height}.png")
+            await expect(tab.get_by_role("button", name="Sign out")).to_be_in_viewport(ratio=1)
 
 
 async def test_a_person_returns_from_the_site_of_a_provider_and_pauses_only_the_own_route(

@@ -353,7 +353,7 @@ async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(
     async with bus.running_beside():
         (tmp_path / "routes.toml").write_text(text.replace('"source.claims"', '"source.claims.plant"'))
         planned = await asyncio.to_thread(bus.call, "plan")
-        assert "1 gets another body" in planned.output, planned.output
+        assert "with different content" in planned.output, planned.output
         (tmp_path / "out" / uid).unlink()
         for words in (["apply", "--yes"], ["messages", "replay", "--route", "orders", "--target", "out"]):
             done = await asyncio.to_thread(bus.call, *words)

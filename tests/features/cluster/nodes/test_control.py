@@ -86,7 +86,7 @@ async def test_a_plan_and_a_replay_say_whose_messages_they_did_not_look_at(broke
             file.read_text().replace('{ read = "json" }', '{ read = "json" }, { set = { "body.x" = "1" } }')
         )
         output = (await one.type("plan")).stdout
-        assert "of 1 message 1 gets another body" in output
+        assert "the last message would change" in output
         assert "! only the messages of this node were checked; for b run esb plan there" in output
         await until(lambda: _is_dead(one, sent.id))
         plan = json.loads((await one.type("plan", "--json")).stdout)
