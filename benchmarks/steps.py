@@ -79,7 +79,7 @@ def parsed(then: Callable[[Any], object]) -> Callable[[], object]:
 
 
 class Line(Struct, frozen=True):
-    """A step as it stands in the route, and what stands before and behind it, there and in the route without it.
+    """A step as it is in the route, and what comes before and behind it, there and in the route without it.
     `bare` is what its library needs for the same. `body` replaces the order. `messages` go through the bus in one
     round."""
 

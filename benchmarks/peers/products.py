@@ -57,7 +57,7 @@ class Product:
 
 
 def esb(python: str = sys.executable) -> Product:
-    """This bus; its tables stand in routes/ with the usual ports, which are exchanged for free ones."""
+    """This bus; its tables are in routes/ with the usual ports, which are exchanged for free ones."""
 
     def command(job: str, place: Place) -> list[str]:
         text = (HERE / "routes" / f"{job}.toml").read_text()

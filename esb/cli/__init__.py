@@ -55,7 +55,7 @@ GROUPS: Final = {
         "account": ("status", "Check that every accepted message has an outcome or waits"),
         "quality": ("features.quality.commands", "Show the data quality of each route"),
         "messages": ("messages", "List the newest messages, or show one"),
-        "trace": ("messages", "Show the way of one message over all nodes"),
+        "trace": ("messages", "Trace one message across all nodes"),
         "tail": ("messages", "Show new messages as they arrive"),
         "waiting": ("waiting", "List waiting deliveries and the reasons"),
         "sources": ("sources", "Show the position and lag of sources, or reset a position"),

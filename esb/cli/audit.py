@@ -195,7 +195,7 @@ def _is_complete(response: Mapping[str, object]) -> bool:
 @click.option(
     "--save-head",
     type=click.Path(path_type=Path),
-    help="If all is intact, write the signed head to this file, after a check against the head that it has.",
+    help="Check against the head in this file. If all is intact, write the new signed head to it.",
 )
 @config_option
 @json_option

@@ -50,7 +50,7 @@ def delete_oldest(newest: Path, keep: int) -> list[Path]:
 
 @click.command(epilog="Example: esb backup nightly --keep 14")
 @click.argument("place", metavar="DEST", type=click.Path(path_type=Path))
-@click.option("--keep", type=click.IntRange(1), help="Make a dated backup inside DEST, and keep only so many there.")
+@click.option("--keep", type=click.IntRange(1), help="Make a dated backup inside DEST, and keep only this many.")
 @config_option
 @json_option
 def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> None:

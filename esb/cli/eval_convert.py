@@ -209,7 +209,7 @@ def convert_document(body: bytes, source: Codec, target: Codec) -> bytes:
         return target.encode(decoded.tree, decoded.memory)
     if name := getattr(decoded.memory, "interleaved", ""):
         hint = "--from-opt mode=jsonml keeps it, and --from-opt lossy=order accepts that"
-        print_line(f'"{name:.80}" stands between other elements, and that order is lost; {hint}', err=True)
+        print_line(f'"{name:.80}" is between other elements, and that order is lost; {hint}', err=True)
     shapes = list(_candidate_trees(decoded.tree, source.media_type, target.media_type))
     for tree in shapes[:-1]:
         try:

@@ -88,14 +88,14 @@ def _format_keys(keys: Mapping[str, str]) -> str:
 @click.option("--since", help="Only messages accepted from this time on.")
 @click.option("--until", help="Only messages accepted before this time.")
 @click.option("--limit", type=int, default=50, help="The maximum number.")
-@click.option("--before", help="The next page; the page before prints the value.")
+@click.option("--before", help="Show the next page. The previous page prints the value for this option.")
 @unmask_option
 @config_option
 @table_options
 @click.pass_context
 def search_messages(context: click.Context, /, file: Path | None, as_json: bool, **criteria: Any) -> None:
     """Find messages by an ID or a business key or their beginning, or by a part of a file name, of a reason or of the
-    answer to a failed attempt. If one message has the ID, key or file name, its whole way is printed.
+    answer to a failed attempt. If one message has the ID, key or file name, its trace is printed.
 
     Exits with 1 when the search ran out of time, so that messages may be missing."""
     from esb.admin.messages.search import single_hit
@@ -234,7 +234,7 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
 @config_option
 @json_option
 def trace(name: str, file: Path | None, as_json: bool) -> None:
-    """Show the way of a message over all workers and nodes: its source, the matching case with the reason, every
+    """Trace a message across all workers and nodes: its source, the matching case with the reason, every
     attempt with node and time, and the same for messages made from it. The message is given by its ID, the ID of a
     delivery, or a business key (NAME=VALUE from `keys` of the route, or only the value)."""
     response: Trace = read_message(file, "/trace/{id}", {"id": name})

@@ -75,7 +75,7 @@ def new(
 ) -> None:  # fmt: skip
     """Add a route from a template to the configuration, with a test. Without TEMPLATE: list the templates.
 
-    A template comes from the configuration or with esb. A template of esb is copied into the configuration too.
+    A template is in the configuration, or is shipped with esb. A shipped template is copied into the configuration.
     `esb new map` makes a route from two samples.
     """
     config, registry = load_config(file)
@@ -123,7 +123,7 @@ def _append_operation(
     is_new = not file.is_file()
     if not is_new and file.read_bytes() != document.read_bytes():
         raise CommandError(
-            f"contracts/{file.name} exists with another content: rename this document; nothing was written", 2
+            f"contracts/{file.name} exists with different content: rename this document; nothing was written", 2
         )
     file.parent.mkdir(exist_ok=True)
     if is_new:

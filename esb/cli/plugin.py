@@ -113,7 +113,7 @@ def new(name: str, kind: str, folder: Path | None, as_json: bool) -> None:
 
 @plugin.command("check", epilog="Example: esb plugin check adapters/fax.py")
 @click.argument("path", type=click.Path(path_type=Path))
-@click.option("--connect", is_flag=True, help="Let a plugin without a peer reach the system in its example.")
+@click.option("--connect", is_flag=True, help="Let a plugin without a test peer call the system in its example.")
 @table_options
 def check(path: Path, connect: bool, as_json: bool) -> None:
     """Check a plugin against the rules for plugins, with the peer of its sample. No test has to be written. PATH is

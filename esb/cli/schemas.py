@@ -103,7 +103,7 @@ def _register(registry: SchemaRegistry, subject: str, schema: Schema, *, is_dry_
 )
 @click.option("--dry-run", is_flag=True, help="With --register: only check that the schema is compatible.")
 @click.option("--auth", "login", help="The [auth.NAME] of the configuration: basic, bearer, header or oauth2.")
-@click.option("--ca", help="The PEM file of the authority that the registry's certificate is checked by.")
+@click.option("--ca", help="The PEM file of the authority that has signed the registry's certificate.")
 @click.option("--cert", help="The PEM file of a client certificate.")
 @click.option("--key", help="The PEM file of its key.")
 @config_option

@@ -87,7 +87,7 @@ def reset_source(
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
 
     With --offset or --time, set the position of a source at its broker. Pause its route first, or stop the bus.
-    Messages that are read again are delivered again, and messages that are passed over are never read."""
+    Messages that are read again are delivered again, and messages that are skipped are never read."""
     if any("=" not in pair for pair in pairs):
         raise click.BadParameter("write NAME=VALUE", param_hint="--set")
     if any(value is not None for value in seek.values()):

@@ -36,7 +36,7 @@ from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
 
 DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
-"""The kind of a difference; the first one that is true counts. fails: the message fails now. passes: it failed before.
+"""The kind of a difference; the first one that is true applies. fails: the message fails now. passes: it failed before.
 elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
 
 FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")

@@ -120,7 +120,7 @@ class ReplanResult(Struct, frozen=True):
         return _trace(self.trace) if self.trace else DecisionLog()
 
     def with_inner(self) -> Iterator[ReplanResult]:
-        """Yields this plan and the plans of all messages that were made of it."""
+        """Yields this plan and the plans of all messages that were made from it."""
         yield self
         for item in self.inner:
             yield from item.with_inner()

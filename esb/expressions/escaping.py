@@ -36,7 +36,7 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
     value = require_value(value, text, offset)
     if not isinstance(value, (str, bool, int, float, Decimal, bytes, date, timedelta)):
         raise ExpressionError(
-            f"{{{text:.60}}} is {describe_value(value)}: it cannot stand in a text",
+            f"{{{text:.60}}} is {describe_value(value)}: it cannot be used in a text",
             code="M261", text=text, offset=offset, place=text[:80],
         )  # fmt: skip
     if isinstance(value, float) and "e" in (digits := repr(float(value))):
@@ -63,7 +63,7 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
     if bad is not None or (quote == "topic" and not raw):
         shown = f"holds {bad!r}" if bad and bad in _FORBIDDEN[quote] else f"begins with {bad!r}"
         raise ExpressionError(
-            f"{{{text:.60}}} {shown if raw else 'is empty'}: it cannot stand in {_PLACES[quote]}",
+            f"{{{text:.60}}} {shown if raw else 'is empty'}: it cannot be used in {_PLACES[quote]}",
             code="M262", text=text, offset=offset, place=text[:80],
         )  # fmt: skip
     return raw

@@ -106,7 +106,7 @@ def _selector(text: str, place: int) -> Token | None:
 
 
 def _position_tokens(position: re.Match[str]) -> list[Token]:
-    """The tokens of `.5` or `.?5`. The number is a field's name, as if it stood in backquotes."""
+    """The tokens of `.5` or `.?5`. The number is a field's name, as if it were in backquotes."""
     marks = range(position.start(), position.start(2))
     operators = [Token("operator", position.string[at], at, at + 1) for at in marks]
     return [*operators, Token("quoted", position[2], *position.span(2))]

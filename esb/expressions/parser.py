@@ -150,7 +150,7 @@ class Parser:
         after = self._tokens[self._position + 1]
         if type(before.value) is type(after.value) is int and after.start == self._current.end:
             return f"a fraction is written {before.text}.{after.text}"
-        return 'a list stands in square brackets: ["A", "B"]'
+        return 'a list needs square brackets: ["A", "B"]'
 
     def make_node(self, kind: type[N], start: int, end: int, **fields: Any) -> N:
         """Returns a node. Raises ExpressionProblems when the tree becomes too deep."""

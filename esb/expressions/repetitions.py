@@ -27,8 +27,8 @@ class ListUse(Struct, frozen=True, kw_only=True):
     """One place of an expression that takes a list, with everything that its text says about the value.
 
     `kind`: a `loop` with one variable, `pairs` with two, `size`, the right side of `in`, an `index`, or any other
-    `list`. `names` are the names of the value's path, `text` is its spelling. `may_be_default`: the value may stand in
-    for a missing one. `fields` are read from its items. `uses_key`: the first variable is used at all. `as_key`: that
+    `list`. `names` are the names of the value's path, `text` is its spelling. `may_be_default`: the value may replace
+    a missing one. `fields` are read from its items. `uses_key`: the first variable is used at all. `as_key`: that
     variable, or the left side of `in`, is used as a key of the value; `as_text`, `as_number`: as such a value.
     `compared_with` is the whole number that a size is compared with. `only_copies`: the loop is `map(k, k)`.
     `as_index`: the first variable is named like an index. `in_format_1` takes the place of `as_list`, and notes when

@@ -237,7 +237,7 @@ def add_entries(made: dict[Any, Any], entries: Any, meter: Meter) -> None:
 def _key_twice(made: Mapping[Any, Any], key: Any) -> ExpressionError:
     if find(made, key) is ABSENT:
         return ExpressionError("a map cannot have both 1 and true, or 0 and false, as keys", code="M258")
-    return ExpressionError(f"the key {shown(key)} stands twice", code="M258")
+    return ExpressionError(f"the key {shown(key)} occurs twice", code="M258")
 
 
 def raise_unknown_function(name: str) -> NoReturn:

@@ -65,7 +65,7 @@ class Text(Protocol):
 
 
 ValueWriter = Callable[[Any, Callable[[], str]], str]
-"""Returns a value as it stands in a text. The second argument gives its unescaped text, and refuses null, lists and
+"""Returns a value as it appears in a text. The second argument gives its unescaped text, and refuses null, lists and
 maps. Raises ValueError, whose text continues the placeholder: "holds a line break"."""
 
 

@@ -41,7 +41,7 @@ def decode_event(body: bytes) -> Event:
 
 
 def encode_event(event: Event) -> bytes:
-    """JSON data stands in the object as JSON, a text in UTF-8 as a string, and any other data in base64."""
+    """JSON data is in the object as JSON, a text in UTF-8 as a string, and any other data in base64."""
     return msgspec.json.encode({**event.attributes, **_data_member(event)})
 
 

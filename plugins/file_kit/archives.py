@@ -264,7 +264,7 @@ def _check_end(file: IO[bytes], at: int) -> None:
     file.seek(at)
     while chunk := file.read(_CHUNK_BYTES):
         if chunk.strip(b"\0"):
-            raise tarfile.ReadError(f"what stands at byte {at} is no member")
+            raise tarfile.ReadError(f"the data at byte {at} is not a member of the archive")
 
 
 class _BoundedReader:

@@ -130,7 +130,7 @@ class Write:
         if not name or message.format == self.format:
             return self.apply(message), ()
         note = (
-            f'"{name:.80}" stands between other elements, and {self.format} loses that order; at the read write '
+            f'"{name:.80}" is between other elements, and {self.format} loses that order; at the read write '
             'mode = "jsonml" to keep it, or lossy = ["order"] if it does not matter'
         )
         if not self._has_warned:

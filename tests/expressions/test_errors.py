@@ -61,7 +61,7 @@ from esb.errors import ExpressionError, MissingField
         ("body.Order.Country.matches(body.Order.Country + '(')", "M259", 0, '"DE(" is no regular expression (RE2): missing )'),
         ("'%d'.format([body.Order.Country])", "M254", 0, "format(): %d takes a whole number, not a text"),
         ("'%s %s'.format([1])", "M258", 0, "format() has more % than values in its list"),
-        ("{body.Order.Country: 1, 'DE': 2}", "M258", 0, 'the key "DE" stands twice'),
+        ("{body.Order.Country: 1, 'DE': 2}", "M258", 0, 'the key "DE" occurs twice'),
         ("'abc'.substring(2, body.Order.count)", "M258", 0, "substring(): there is no position 5, the text has 3 characters"),
     ],
 )  # fmt: skip

@@ -93,14 +93,14 @@ def test_a_url_gives_every_text_back(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["a\rb", "a\nb", "a\0b"])
 def test_a_header_refuses_line_breaks_and_nul(text: str) -> None:
-    with pytest.raises(ExpressionError, match="cannot stand in a header") as caught:
+    with pytest.raises(ExpressionError, match="cannot be used in a header") as caught:
         fill("x-{body}", "header", body=text)
     assert caught.value.code == "M262"
 
 
 @pytest.mark.parametrize("text", ["../x", "a/b", "a\\b", "a\0b", ".hidden", "-rf", ""])
 def test_a_file_name_refuses_what_would_lead_elsewhere(text: str) -> None:
-    with pytest.raises(ExpressionError, match="cannot stand in a file's name") as caught:
+    with pytest.raises(ExpressionError, match="cannot be used in a file's name") as caught:
         fill("o-{body}.xml", "file", body=text)
     assert caught.value.code == "M262"
     assert fill("o-{body}.xml", "file", body="4711.b") == "o-4711.b.xml"

@@ -127,7 +127,7 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if any(request.get(name) for name in ("moved", "move", "break_glass")):
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
     if bus.config.bus.canary is not None:
-        raise Forbidden("each change starts the canary anew from its file; this needs the role admin")
+        raise Forbidden("each change restarts the canary from its file; this needs the role admin")
     config = await _load_change(bus, request)
     routes = await asyncio.to_thread(changed_routes, bus.config, config)
     if routes is None or await _differs_in_files(bus, config):

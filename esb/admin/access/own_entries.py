@@ -180,7 +180,7 @@ async def in_nodes(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
     """The changes are those of own routes. `targets` are the choices for a move, which needs an admin. An error, such
-    as a broken rule of the house, may be about any route."""
+    as a broken house rule, may be about any route."""
     if "errors" in response:
         return {"errors": ["the configuration on disk has errors; esb check shows them"]}
     return {**_only(response, *_PLAN_FIELDS), **({"targets": []} if "targets" in response else {})}

@@ -152,7 +152,7 @@ class SignIn:
         except Busy:
             return self._form(request, 429, "Too many wrong attempts. Try again in a few seconds.", page, name)
         if login is None:
-            text = "The user or the password is wrong." if name else "This is no key. A password needs its user."
+            text = "The user or the password is wrong." if name else "This is not a key. A password needs a user."
             return self._form(request, 401, text, page, name)
         return self._begin_session(request, login, page)
 

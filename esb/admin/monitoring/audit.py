@@ -154,7 +154,7 @@ def _parse(pattern: re.Pattern[str], texts: Sequence[str], name: str) -> list[tu
 
 
 async def _find_stores(control: ControlBus) -> list[_Store]:
-    """The own store. The first member of a machine also answers for the stores of former workers."""
+    """This process's store. The first member of a machine also answers for the stores of former workers."""
     folder = control.config.data_folder
     data = bus_data_folder(folder)
     is_first = folder == data or folder.name == "1"

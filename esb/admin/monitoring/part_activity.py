@@ -78,7 +78,7 @@ async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> L
 
 
 async def show_activity(control: ControlBus, request: ActivityRequest) -> Activity | TargetActivity:
-    """`hours` count by the hour in which the message came in, the oldest first."""
+    """`hours` count by the hour in which each message was accepted, the oldest first."""
     scope, name = request["scope"], request["name"]
     await control.check_known(scope, name)
     book, came, failed = _BOOKS[scope]

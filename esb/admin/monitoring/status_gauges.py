@@ -24,7 +24,7 @@ _HELD: Final = {
 
 
 def gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:
-    """A gauge of one scrape. Each sample has the values of its labels; of equal ones the last sample counts."""
+    """A gauge of one scrape. Each sample has the values of its labels; of equal ones the last sample wins."""
     family = GaugeMetricFamily(name, about, labels=labels)
     for values, number in dict(samples).items():
         family.add_metric(values, number)

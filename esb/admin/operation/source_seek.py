@@ -97,7 +97,7 @@ async def _release_everywhere(control: ControlBus, name: str, partitions: Sequen
         return ""
     replies = await Members(control).ask(find_endpoint("POST", RELEASE_PATH), request)
     if replies.alone:
-        return "the other nodes cannot be asked while the broker of the group is away"
+        return "the other nodes cannot be asked while the broker of the group is down"
     if replies.missing:
         return f"no reply from {', '.join(replies.missing)}"
     return "" if all(reply["is_closed"] for reply in replies.answers.values()) else _STILL_OPEN

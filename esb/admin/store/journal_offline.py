@@ -38,7 +38,7 @@ def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -
                 raise StoreError("the store is of an earlier release")
             key_records.unlock(db, cipher, file, cause)
             if isinstance(db, SealingConnection):
-                db.cipher = db.indexer  # a new key of the configuration counts only after a start
+                db.cipher = db.indexer  # a new key of the configuration takes effect only after a start
             db.execute("BEGIN IMMEDIATE")
             log_action(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now), action, object)
             db.execute("COMMIT")

@@ -25,7 +25,7 @@ def purge_database(db: sqlite3.Connection, folder: Path) -> None:
     )
     needed = (pages - free) * size
     if shutil.disk_usage(folder).free < 2 * needed:
-        raise StoreError(f"writing the database anew needs {2 * needed // 1_000_000 + 1} MB of free disk space")
+        raise StoreError(f"rewriting the database needs {2 * needed // 1_000_000 + 1} MB of free disk space")
     db.execute(f"PRAGMA temp_store = {'FILE' if needed > MAX_MEMORY_BYTES else 'MEMORY'}")
     db.execute(f"PRAGMA busy_timeout = {READER_WAIT_MS}")
     try:
@@ -33,7 +33,7 @@ def purge_database(db: sqlite3.Connection, folder: Path) -> None:
         db.execute("VACUUM")
         empty_wal(db)
     except sqlite3.Error as error:
-        raise StoreError(f"the database cannot be written anew: {error}") from error
+        raise StoreError(f"the database cannot be rewritten: {error}") from error
     finally:
         db.execute("PRAGMA busy_timeout = 0")
         db.execute("PRAGMA temp_store = MEMORY")

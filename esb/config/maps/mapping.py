@@ -165,7 +165,7 @@ class CompiledMap:
         )
 
     def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
-        """Whether its code can stand in that of the outer map: no map in it needs a scope of its own for each item."""
+        """Whether its code fits into that of the outer map: no map in it needs a scope of its own for each item."""
         roots = {root_of(path) for program in self.programs if program for path in program.fields}
         if not depth or len(self._fields) < len(self._entries) or not roots.isdisjoint(("index", "outer")):
             return False

@@ -29,7 +29,7 @@ _LOCK_PREFIXES: Final = ("~$", ".~lock.")
 QUERY_RESULT_SUFFIX: Final = ".sql.csv"
 """The end of a file's name that holds rows from a database."""
 TEST_FILES: Final = "tests/*.toml"
-"""The files beside the main one that hold tests. Tests may also stand in the configuration itself."""
+"""The files beside the main one that hold tests. Tests may also be in the configuration itself."""
 _NO_COMPONENTS: ComponentNames = {}
 
 

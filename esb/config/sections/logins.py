@@ -67,7 +67,7 @@ def read_secrets(
 
 
 def _resolve_file(reference: str, place: Place, diagnostics: Diagnostics) -> str:
-    """Makes a relative `file:` reference absolute when it stands in an included file: it counts from that file's
+    """Makes a relative `file:` reference absolute when it is in an included file: it is relative to that file's
     folder."""
     main = diagnostics.source_map.main
     folder = diagnostics.source_map.folder(place)

@@ -79,7 +79,7 @@ class Location(NamedTuple):
 class Expansion(NamedTuple):
     """The origin of a value at a place of the merged configuration where no file has it.
 
-    The value stands in `template`, or `route` has passed it to the template (`given`). `exact` means that the value is
+    The value is in `template`, or `route` has passed it to the template (`given`). `exact` means that the value is
     unchanged, so that an offset into its text is valid.
     """
 

@@ -1,4 +1,4 @@
-"""The keys of each section of `routes.toml`, and hints for a key that stands in the wrong section, or that other
+"""The keys of each section of `routes.toml`, and hints for a key that is in the wrong section, or that other
 products use and that has another name here."""
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ Prepared = Acceptance | BaseException
 
 
 class Planning(Struct, eq=False):
-    """A message that is ready for its planner. `payload` is the SHA-256 of its body. `entry` stands in the journal
+    """A message that is ready for its planner. `payload` is the SHA-256 of its body. `entry` is in the journal
     while it is planned, so that the next start knows if the process dies of it. `result` is set by planning in
     stages."""
 

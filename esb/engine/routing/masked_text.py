@@ -16,7 +16,7 @@ _MAX_LOGGED_BYTES = 64_000
 
 
 class MaskedError(Exception):
-    """Stands in the log for an error whose text has hidden values."""
+    """The line in the log for an error whose text has hidden values."""
 
 
 def mask_for(route: CompiledRoute, *messages: Message | None) -> Mask:

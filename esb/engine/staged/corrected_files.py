@@ -26,7 +26,7 @@ from esb.message.causes import Cause
 SAMPLE_ROWS, SAMPLE_BYTES = 200, 16_384
 """The beginning of a file by which earlier files are looked up."""
 MAX_NAMED_ROWS = 10
-"""Bad rows whose numbers stand in a reason."""
+"""Bad rows whose numbers are in a reason."""
 
 
 class Correction(Struct, frozen=True):

@@ -37,7 +37,7 @@ def decisions_of(row: OpenMessage) -> DecisionLog:
 
 
 def step_index(stage: str) -> int:
-    """The index of the step that a message of this stage stands in front of."""
+    """The index of the step that a message of this stage comes to next."""
     return int(Stage.parse(stage).detail)
 
 

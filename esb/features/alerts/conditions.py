@@ -304,7 +304,7 @@ def _check_review(spec: AlertSpec, route: RouteStatus) -> Iterator[Result]:
 
 
 def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
-    """Nodes may have different files of one name; the one that ends first counts."""
+    """Nodes may have different files of one name; the one that ends first wins."""
     for item in sorted(seen.figures["certificates"], key=lambda item: item["ends"]):
         ends = datetime.fromisoformat(item["ends"])
         if spec.certificate is not None and ends.timestamp() - seen.now < spec.certificate:

@@ -96,7 +96,7 @@ async def read_certificates(control: ControlBus) -> list[CertificateEnd]:
 
 
 def _list_keys(asks: Iterable[Callable[[], Mapping[str, float]]]) -> list[CertificateEnd]:
-    """Steps may use one key for different purposes; the earliest end counts."""
+    """Steps may use one key for different purposes; the earliest end wins."""
     ends = dict(sorted((item for ask in asks for item in ask().items()), reverse=True))
     return [{"file": name, "ends": format_time(end)} for name, end in ends.items()]
 

@@ -73,7 +73,7 @@ def _of_routes(routes: Sequence[RouteStatus], oldest: Mapping[str, float]) -> It
     yield _gauge("esb_review_overdue", "1 when the review of a route is overdue", ["route"], overdue)
     keys = ("owner", "contact", "runbook")
     contacts = (((item["name"], *(str(item.get(key, "")) for key in keys)), 1) for item in routes)
-    yield _gauge("esb_route_info", "1, with the people who answer for a route", ["route", *keys], contacts)
+    yield _gauge("esb_route_info", "1, with the people who are responsible for a route", ["route", *keys], contacts)
 
 
 def _gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:

@@ -100,7 +100,7 @@ class Notified(Struct, frozen=True):
 
 class AlertIncident(Struct, frozen=True, kw_only=True):
     """The findings about one subject, from the first one until the last one is over. `findings` has the worst first.
-    `worst` is the worst that it ever had. The copy that was `revised` last counts."""
+    `worst` is the worst that it ever had. The copy that was `revised` last wins."""
 
     id: str
     opened: float

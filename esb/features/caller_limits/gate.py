@@ -1,4 +1,4 @@
-"""The `accept` of a source that has limits, versions or logins: it stands in front of the `Acceptor`, so that a message
+"""The `accept` of a source that has limits, versions or logins: it comes before the `Acceptor`, so that a message
 is counted once, by the worker that has received it. Other sources have no gate."""
 
 from __future__ import annotations

@@ -130,7 +130,7 @@ class CanarySync:
 
 
 async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Registry, config_hash: str = "") -> Config:
-    """Loads the configuration as if it stood in the file of the running one, so that its hash stays the same when it is
+    """Loads the configuration as if it were in the file of the running one, so that its hash stays the same when it is
     promoted. `config_hash` is the full hash of a configuration that was tried before; then its file is not read. Raises
     ConfigError when it is wrong or missing, or changes more than planning."""
     if config_hash or spec.is_config_hash:

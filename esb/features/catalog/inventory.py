@@ -26,7 +26,7 @@ Rule = tuple[str, str]
 """An event, and the reaction of esb."""
 
 _OUTCOMES: Final = {
-    "quarantine": "It is quarantined until an operator mends or discards it.",
+    "quarantine": "It is quarantined until an operator corrects or discards it.",
     "park": "It is parked until an operator decides.",
     "dead": "It becomes a dead letter.",
     "drop": "It is dropped, and counted.",

@@ -44,7 +44,7 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
 @click.argument("name", metavar="NODE")
 @click.option("--reason", "--why", "reason", help="The reason; stored in the journal of actions.")
 @click.option(
-    "--though-it-may-live", "may_be_alive", is_flag=True, help="Also when it is unknown whether the node is alive."
+    "--though-it-may-live", "may_be_alive", is_flag=True, help="Remove the node even if it may still be running."
 )
 @config_option
 @json_option

@@ -59,7 +59,7 @@ def _messages(item: AwaitedJson) -> str:
 def close_acks(
     context: click.Context, ids: tuple[str, ...], target: str | None, reason: str, file: Path | None, as_json: bool
 ) -> None:
-    """End the problem of interchanges, or the wait for their acknowledgements. Nothing is sent again."""
+    """Close interchanges: esb no longer reports them, or waits for their acknowledgements. Nothing is sent again."""
     response: AcksClosed = call_api(
         file or context.obj, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason}
     )
@@ -117,7 +117,7 @@ def set_counter(
 @json_option
 @click.pass_context
 def confirm_counters(context: click.Context, reason: str, file: Path | None, as_json: bool) -> None:
-    """Let all counters continue as they are. They stop after a restore, or the loss of their node."""
+    """Let all counters continue from their present numbers. They stop after a restore, or the loss of their node."""
     response: CountersConfirmed = call_api(file or context.obj, "POST", "/counters/confirm", {"reason": reason})
     print_response(
         response, as_json, lambda result: print_line(f"stopped counters that continue: {result['confirmed']}")

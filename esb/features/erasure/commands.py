@@ -32,7 +32,7 @@ _REASON_HELP: Final = "The reason; stored in the journal of actions, without the
 def subject() -> None:
     """Find, export or erase the data of one person, named by a business key, or put it under a legal hold.
 
-    Each command ends with 3 when a worker or node was not reached."""
+    Each command exits with 3 when a worker or node was not reached."""
 
 
 def _find(file: Path | None, subject: str) -> Found:
@@ -100,7 +100,7 @@ def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
 @unmask_option
 @config_option
 def export(subject: str, unmask: str | None, file: Path | None) -> None:
-    """Print the own messages of a subject as JSON, with their bodies and all that was sent.
+    """Print the subject's own messages as JSON, with their bodies and all that was sent.
 
     Messages that have other people's data too are only listed."""
     found = _find(file, subject)
@@ -119,7 +119,7 @@ def export(subject: str, unmask: str | None, file: Path | None) -> None:
 def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool) -> None:
     """Erase the messages of a subject for good, and print a receipt. Its open deliveries are dropped.
 
-    Ends with 1 when the erasure is not complete yet. The bus accepts nothing while it writes its database anew."""
+    Exits with 1 when the erasure is not complete yet. The bus accepts nothing while it rewrites its database."""
     found = _find(file, subject)
     if found["holds"]:
         from esb.admin.access.refusal_journal import REQUEST_REFUSED
@@ -184,7 +184,7 @@ def hold(subject: str | None, route: str | None, name: str, reason: str, file: P
 @config_option
 @table_options
 def holds(file: Path | None, as_json: bool) -> None:
-    """List the legal holds, and the erasures that are not complete. Ends with 1 when a store lacks a hold."""
+    """List the legal holds, and the erasures that are not complete. Exits with 1 when a store lacks a hold."""
     response: Holds = call_api(file, "GET", "/subject/holds")
     _show_holds(response, as_json)
 

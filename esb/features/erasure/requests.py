@@ -1,4 +1,4 @@
-"""The requests about subjects. They are all posted, so that no value stands in an address."""
+"""The requests about subjects. They are all posted, so that no value is in an address."""
 
 # No postponed annotations: a TypedDict would not see `Required` in them.
 from typing import Required, TypedDict

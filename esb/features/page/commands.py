@@ -47,7 +47,7 @@ class PageLink(TypedDict):
 @click.option("--once", is_flag=True, help="Print all rows once and end, as in a pipe.")
 @config_option
 def top(every: float, once: bool, file: Path | None) -> None:
-    """Show problems, routes and targets with their rates, until Ctrl-C. Rows with trouble come first."""
+    """Show problems, routes and targets with their rates, until Ctrl-C. Rows with problems come first."""
     from rich.console import Console
     from rich.live import Live
 

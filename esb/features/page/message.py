@@ -234,7 +234,7 @@ def _why_only_on_request(message: MessageDetails) -> str:
     cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
     if cause == "poison" or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):
         return "This message made a step fail, hang or crash. It may do so again."
-    return "This message is large. Its steps take time of the running bus." if message["size"] > MAX_RERUN_BYTES else ""
+    return "This message is large. Its steps would slow the bus down." if message["size"] > MAX_RERUN_BYTES else ""
 
 
 def _differing_targets(message: MessageDetails, explained: MessageExplanation) -> list[str]:

@@ -1,4 +1,4 @@
-"""The rules of the house in `policy.toml`: checks in CEL that a configuration must pass. Begin with `verdict.py`."""
+"""The house rules in `policy.toml`: checks in CEL that a configuration must pass. Begin with `verdict.py`."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class Rule(Struct, frozen=True):
 
 
 class RuleWaiver(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One `[[waive]]`: the rule does not count at one place, up to and including a day."""
+    """One `[[waive]]`: the rule does not apply at one place, up to and including a day."""
 
     rule: str
     at: str
@@ -126,5 +126,5 @@ def _read_waiver(
     if waiver is not None and waiver.rule not in rules:
         diagnostics.add((*place, "rule"), "E251", f'there is no rule "{waiver.rule}"', suggest_name(waiver.rule, rules))
     if waiver is not None and not waiver.reason.strip():
-        diagnostics.add((*place, "reason"), "E251", "a waiver needs reason", "say why the rule does not count yet")
+        diagnostics.add((*place, "reason"), "E251", "a waiver needs reason", "say why the rule does not apply yet")
     return waiver

@@ -96,7 +96,7 @@ def check_policy(config: Config, now: float) -> Verdict:
 
 
 def require_no_new_breach(config: Config, before: Config | None) -> None:
-    """Raises ConfigError for breaches that `before` does not have. The date plays no part: every waiver counts. This is
+    """Raises ConfigError for breaches that `before` does not have. The date plays no part: all waivers apply. This is
     the check of a start, which nobody may be watching."""
     if before is not None and before.stable_hash == config.stable_hash:
         return

@@ -54,7 +54,7 @@ class ReplayResult(TypedDict, total=False):
 @config_option
 @click.pass_context
 def replays(context: click.Context, file: Path | None) -> None:
-    """Replays at a rate, whether a command or the page started them."""
+    """List, show or stop replays, whether a command or the page has started them."""
     context.obj = file
 
 

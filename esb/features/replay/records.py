@@ -24,7 +24,7 @@ from esb.engine.store.sqlite import cursor_table
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
 has changed. interrupted: the bus stopped. stopped: a person stopped it, or it failed in another store. Of several
-stores the first one counts."""
+stores the first one wins."""
 
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""

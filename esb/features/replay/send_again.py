@@ -37,7 +37,7 @@ _REFUSALS: Final = {
     "fails": "its route fails with the running configuration",
     "elsewhere": "the running configuration does not send it to this target",
     "untried": "it cannot be planned again",
-    "passes": "the running configuration sends it nowhere either",
+    "passes": "the running configuration does not send it to any target either",
 }
 
 

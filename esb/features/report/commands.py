@@ -182,8 +182,8 @@ def _print_history(response: Report) -> None:
     title = "Incidents" if response["alerts"] else "Incidents (no [alert] is configured)"
     _print_ranking(title, list_incidents(response), ["at", "opened", "resolved after", "what"])
     columns = ["source", "version", "sunset", "caller", "accepted", "refused", "last"]
-    _print_ranking("Callers, those of a version that ends first", list_callers(response), columns, MAX_CALLERS)
-    title = f"Against the period before, from {_minute(response['previous']['since'])}"
+    _print_ranking("Callers; those of an ending version come first", list_callers(response), columns, MAX_CALLERS)
+    title = f"Compared with the previous period, from {_minute(response['previous']['since'])}"
     _print_section(title, list_changes(compare_periods(response)), ["figure", "now", "before", "change"])
 
 

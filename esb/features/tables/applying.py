@@ -136,7 +136,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     """Applies a draft here, and then on the other members. Raises Busy while they cannot be asked."""
     bus = control.require_bus()
     if (await exchange(control)).alone:
-        raise Busy("the broker is away, so the other nodes cannot get the change; try again later")
+        raise Busy("the broker is down, so the other nodes cannot get the change; try again later")
     async with bus.parts[ChangeState].files_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
         _check_rights(table, draft)

@@ -143,7 +143,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     try:
         await asyncio.to_thread(_save_for_start, bus, config)
     except OSError as error:
-        raise StoreError(f"{change.name} is written, and counts as soon as this error ends: {error}") from error
+        raise StoreError(f"{change.name} is written, and takes effect as soon as this error ends: {error}") from error
     plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
     why = f"{change.name}: {change.reason}" + (f" (approved by {change.approver})" if change.approver else "")
     action = OperatorAction(what=TABLE_CHANGE, actor=", ".join(change.authors), why=why)

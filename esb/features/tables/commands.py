@@ -96,8 +96,8 @@ def _report_edit(edited: Edited, as_json: bool) -> None:
 @click.argument("words", nargs=-1)
 @_draft_option
 @click.option("--only", type=click.Choice(["changed", "errors"]), help="Only these rows of the draft.")
-@click.option("--offset", type=click.IntRange(0), help="Skip so many rows.")
-@click.option("--limit", type=click.IntRange(1), default=100, help="The most rows (default 100).")
+@click.option("--offset", type=click.IntRange(0), help="Skip this number of rows.")
+@click.option("--limit", type=click.IntRange(1), default=100, help="The maximum number of rows (default 100).")
 def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the rows that have all WORDS, and how often each was used."""
     response: Rows = _call(file, "GET", "/tables/rows", q=" ".join(words), **fields)
@@ -220,8 +220,8 @@ def _stop_if_blocked(found: Review) -> None:
 
 @_subcommand("review DRAFT")
 @click.argument("draft")
-@click.option("--last", type=click.IntRange(0), help="Test so many recent messages.")
-@click.option("--limit", type=click.IntRange(1), help="The most changed rows to show.")
+@click.option("--last", type=click.IntRange(0), help="The number of recent messages to test.")
+@click.option("--limit", type=click.IntRange(1), help="The maximum number of changed rows to show.")
 def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the changed cells of a draft, its conflicts, and its effect on recent messages."""
     found: Review = _call(file, "GET", "/tables/review", draft=draft, **fields)
@@ -258,12 +258,12 @@ def _decide(
 @_subcommand('apply DRAFT --why "Hamburg has moved" --update')
 @click.argument("draft")
 @click.option("--why", "--reason", "reason", required=True, help=_REASON_HELP)
-@click.option("--at", help="The time from which the change counts (default now).")
+@click.option("--at", help="The time at which the change takes effect (default now).")
 @click.option("--update", is_flag=True, help="Also update the deliveries that wait.")
 @_revision_option
 @_yes_option
 def apply(**options: Any) -> None:
-    """Apply a draft to its table alone, or send it for approval."""
+    """Apply a draft, or send it for approval. Only its table changes."""
     _decide("apply", **options)
 
 
@@ -296,7 +296,7 @@ def discard(**options: Any) -> None:
 
 @_subcommand("merge DRAFT --prefer draft")
 @click.argument("draft")
-@click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that decides cells that both changed.")
+@click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that wins if both changed a cell.")
 @_revision_option
 def merge(draft: str, revision: int | None, prefer: str | None, file: Path | None, as_json: bool) -> None:
     """Combine a draft with the changes that were applied, or made in the file, since it began."""
@@ -317,7 +317,7 @@ def history(file: Path | None, as_json: bool, **fields: Any) -> None:
 @click.argument("table")
 @click.argument("change")
 def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
-    """Make a draft that takes back a change of the history."""
+    """Make a draft that undoes a change in the history."""
     response: Edited = _call(file, "POST", "/tables/undo", **fields)
     _report_edit(response, as_json)
 

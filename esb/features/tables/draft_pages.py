@@ -127,7 +127,7 @@ async def undo(visit: Visit) -> web.Response:
         )
     except Refused as error:
         return visit.redirect(table_url(visit, "history"), refusal_notice("Not undone", error))
-    notice = Notice("info", "This draft takes the change back. It counts when it is applied.")
+    notice = Notice("info", "This draft undoes the change. It takes effect when it is applied.")
     return visit.redirect(table_url(visit, "review", draft=edited["draft"]["id"]), notice)
 
 

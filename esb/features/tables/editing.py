@@ -210,7 +210,7 @@ def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -
     theirs = read_version(table, other)
     rows, clashes = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer == "draft")
     if clashes and prefer is None:
-        raise TableConflict(f'both sides have changed the row "{clashes[0]["key"]:.60}"; say which side counts')
+        raise TableConflict(f'both sides have changed the row "{clashes[0]["key"]:.60}"; say which side wins')
     return _based_on(table, [cells for _, cells in table.rows], rows)
 
 

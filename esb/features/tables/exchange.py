@@ -104,7 +104,7 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
 
 
 async def _adopt(control: ControlBus, offer: Offer) -> bool:
-    """Of two changes that did not know of each other the later one counts; the status then names the other one."""
+    """Of two changes that did not know of each other the later one wins; the status then names the other one."""
     bus, newest, trouble = control.require_bus(), offer.changes[0], ""
     own = await control.query(history.read_changes, newest.name)
     if own and own[0].at >= newest.at:

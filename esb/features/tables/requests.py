@@ -49,7 +49,7 @@ class DraftAction(OnBehalf):
 
 
 class SubmitRequest(DraftAction, total=False):
-    """`at` is the time at which the change counts. `update` also updates the deliveries that wait then."""
+    """`at` is the time at which the change takes effect. `update` also updates the deliveries that wait then."""
 
     at: str
     update: bool

@@ -98,7 +98,7 @@ async def _add_effects(
     control: ControlBus, request: ReviewRequest, table: Table, changed: Replanner, review: Review
 ) -> None:
     if table.kind == "holidays" and table.name not in table.config.holiday_files:
-        review["summary"] = ["closed days change when messages are sent, not their content"]
+        review["summary"] = ["holidays change only when messages are sent, not their content"]
         return
     bus = control.require_bus()
     stores = list(find_stores(bus.cluster.workers.folder).values())

@@ -1,4 +1,4 @@
-"""The encodings in which a value can stand in a body or a text: charsets, gzip, escapes and Base64. Pure."""
+"""The encodings in which a value can appear in a body or a text: charsets, gzip, escapes and Base64. Pure."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _LONG_WORD: Final = re.compile(rf"(?<![\w+/])([\w+/]{{{MAX_WORD_CHARS}}})[\w+/]+
 
 
 def spellings_of(value: str) -> set[str]:
-    """A value as it stands in plain text, JSON, XML, CSV and URLs."""
+    """A value as it appears in plain text, JSON, XML, CSV and URLs."""
     if value.isascii() and value.isalnum():
         return {value}
     in_json = {json.dumps(value, ensure_ascii=only_ascii)[1:-1] for only_ascii in (True, False)}

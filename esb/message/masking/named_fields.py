@@ -1,4 +1,4 @@
-"""Replaces the values of fields that stand in a text with their names: JSON, XML, CSV, YAML, forms and prose. Pure."""
+"""Replaces the values of fields that are in a text with their names: JSON, XML, CSV, YAML, forms and prose. Pure."""
 
 from __future__ import annotations
 

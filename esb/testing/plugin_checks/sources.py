@@ -111,7 +111,7 @@ async def _try_outage(session: Session) -> None:
     session.failure = None
     await session.peer.server.stop()
     await session.expect(
-        lambda: session.failure or session.reports_trouble, 'silent: the peer is away, and it stays "up"'
+        lambda: session.failure or session.reports_trouble, 'silent: the peer is down, and the source stays "up"'
     )
     await session.peer.server.start()
     await session.acknowledged(session.send(), len(session.accept.stored))

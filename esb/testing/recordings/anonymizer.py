@@ -26,7 +26,7 @@ _DATES: Final = (
 MAX_CODE_CHARS: Final = 2
 """Values up to this length are codes, such as a country or a qualifier, and stay."""
 MIN_SEARCHED_CHARS: Final = 4
-"""Words of personal values from this length on are also replaced where they stand in other fields."""
+"""Words of personal values from this length on are also replaced where they are in other fields."""
 
 Path = tuple[str, ...]
 

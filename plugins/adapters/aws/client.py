@@ -105,7 +105,7 @@ async def open_transport(place: Place, options: AwsOptions, context: Context) ->
 
 
 class ConfiguredKeys(AioCredentials):  # type: ignore[misc]
-    """Reads the secrets for each request, so that a renewed one counts at once. Is its own credential provider."""
+    """Reads the secrets for each request, so that a renewed one is used at once. Is its own credential provider."""
 
     def __init__(self, options: AwsOptions, context: Context) -> None:
         super().__init__("", "")

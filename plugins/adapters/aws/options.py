@@ -45,7 +45,7 @@ class Place(Struct, frozen=True):
 
 
 def place_of(service: Literal["sqs", "events", "s3"], options: AwsOptions, endpoint: str | None = None) -> Place:
-    """`endpoint` counts when the options have none. Raises OptionError."""
+    """`endpoint` is used when the options have none. Raises OptionError."""
     endpoint = options.endpoint or endpoint
     if options.region is not None:
         return Place(service, options.region, endpoint)

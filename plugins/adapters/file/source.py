@@ -130,7 +130,7 @@ class FileSource:
                     if may_work:
                         await self._poll(folders, accept)
             except OSError as error:
-                self._context.health("down", f"folder away: {self._folder}: {error.strerror or error}")
+                self._context.health("down", f"folder missing: {self._folder}: {error.strerror or error}")
             else:
                 self._report()
             await self._context.clock.sleep(self._interval_s)

@@ -41,7 +41,7 @@ class Cookies:
         return {**headers, name: f"{headers[name]}; {cookies}" if name in headers else cookies}
 
     def store(self, response: Response, url: str) -> None:
-        """Stores the cookies of a response one by one, so that the last header for a name counts."""
+        """Stores the cookies of a response one by one, so that the last header for a name wins."""
         if "set-cookie" not in response.headers:
             return
         host = urlsplit(url).hostname or ""

@@ -23,7 +23,7 @@ def state_after(
 ) -> dict[str, Any]:
     """Returns the state after a page with these items. `begun` is the state at the beginning of the poll.
 
-    An expression with `item` is evaluated for each item, and the latest value counts: an API may give the newest item
+    An expression with `item` is evaluated for each item, and the latest value wins: an API may give the newest item
     first. Raises ExpressionError.
     """
     state = dict(scope["state"])

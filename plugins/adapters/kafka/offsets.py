@@ -134,7 +134,7 @@ def decode_mark(commit: Commit) -> Mark | None:
 
 
 def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -> Start:
-    """The start of a partition. `begin` counts only where nothing is known of an earlier reading."""
+    """The start of a partition. `begin` is used only where nothing is known of an earlier reading."""
     topic, commit, memory = facts.topic, facts.commits.get(number), facts.memory
     counts = (mark.partitions for mark in map(decode_mark, facts.commits.values()) if mark is not None)
     fresh = Mark(topic.id, FIRST_GENERATION, min(counts, default=topic.partitions), facts.first[number])

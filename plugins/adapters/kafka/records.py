@@ -99,7 +99,7 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
 
 
 def message_headers(pairs: Sequence[tuple[str, bytes | None]]) -> dict[str, str]:
-    """The headers of a message. The last one of a name counts, as in Kafka's clients; the earlier ones become `NAME#1`,
+    """The headers of a message. The last one of a name wins, as in Kafka's clients; the earlier ones become `NAME#1`,
     `NAME#2`."""
     headers = {name.lower(): BINARY if value is None else to_text(value) for name, value in pairs}
     if len(headers) == len(pairs) and all(name in headers and name.isprintable() for name, _ in pairs):

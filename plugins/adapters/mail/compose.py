@@ -58,7 +58,7 @@ class Composer:
         return self._options.attachment is not None or (self._options.text is None and self._options.html is None)
 
     def compose(self, delivery: Delivery, body: bytes) -> Mail:
-        """Raises ValueError for a value that cannot stand in a mail."""
+        """Raises ValueError for a value that cannot be used in a mail."""
         addresses = {name: self._addresses(name, delivery) for name in self._most}
         recipients = [item.mailbox for name in ("to", "cc", "bcc") for item in addresses.get(name, ())]
         for name in ("from_", "to"):

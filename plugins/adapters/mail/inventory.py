@@ -242,7 +242,7 @@ def _no_content(part: Part, parent: str) -> str:
         return "it is only a link to a file"
     if part.kind.startswith("message/") and part.kind not in _FORWARDED:
         return "it is a report of a mail server"
-    return "" if part.kind else "it stands behind the last part, where mail programs do not show it"
+    return "" if part.kind else "it comes after the last part, where mail programs do not show it"
 
 
 def _as_forwarded(entries: list[Entry]) -> list[Entry]:

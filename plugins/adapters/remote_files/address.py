@@ -44,7 +44,7 @@ class Address(Struct, frozen=True):
 
 
 def parse_address(url: str, schemes: tuple[str, ...], *, implicit: bool = False, user: str = "") -> Address:
-    """`user` counts when the URL has none. Raises OptionError, which never repeats the URL: it could contain a
+    """`user` is used when the URL has none. Raises OptionError, which never repeats the URL: it could contain a
     password."""
     hint = SMB_HINT if schemes == ("smb",) else f'write "{schemes[0]}://USER@HOST/FOLDER"'
     try:

@@ -163,7 +163,7 @@ class RemoteSource:
             self._context.health("degraded", str(error))
             return interval
         except (Refused, OSError) as error:
-            self._context.health("down", f"folder away: {self._address}: {describe(error)}")
+            self._context.health("down", f"folder missing: {self._address}: {describe(error)}")
             return interval
         problems = self._problems.found + [
             f"{display_name(path)}: {reason}. Move the file away after you have corrected it"

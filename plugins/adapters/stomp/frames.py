@@ -53,7 +53,7 @@ def _unescape(text: str) -> str:
 
 
 def _parse_head(head: str) -> Frame:
-    """Of a repeated header the first one counts."""
+    """Of a repeated header the first one wins."""
     command, *lines = head.replace("\r\n", "\n").removesuffix("\r").split("\n")
     headers: dict[str, str] = {}
     repeats: dict[str, str] = {}

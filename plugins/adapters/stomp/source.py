@@ -164,7 +164,7 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
         self.check_connection()
         kind, _ = choose_destination(self.queue, self.topic)
         if kind == "topic" and not self.subscription:
-            problem = "without a durable subscription a topic loses its messages while esb is away"
+            problem = "without a durable subscription a topic loses its messages while esb is disconnected"
             raise OptionError("topic", problem, 'write subscription = "NAME" beside it')
         if kind == "queue" and (self.subscription or self.client_id):
             option = "subscription" if self.subscription else "client_id"

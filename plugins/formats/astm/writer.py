@@ -72,7 +72,7 @@ class Writer:
         letters = [key for key in record if isinstance(key, str) and len(key) == 1 and "A" <= key <= "Z"]
         children = () if name == "H" else CHILDREN.get(name, ())
         if wrong := [key for key in letters if key in _LEVELS and key not in children and record[key]]:
-            raise EncodeError(f"{wrong[0]} cannot stand below {name}; write P[].O[].R[]", code="M224", place=place)
+            raise EncodeError(f"{wrong[0]} cannot be below {name}; write P[].O[].R[]", code="M224", place=place)
         fields = {key: value for key, value in record.items() if key != POSITION and key not in letters}
         if fields or record.get(POSITION) != 0 or number is not None:
             yield self._line(name, fields if number is None else {**fields, "2": str(number)}, record, place)
@@ -80,7 +80,7 @@ class Writer:
         yield from self._below(record, children, place)
 
     def _below(self, parent: Mapping[str, Any], names: Any, place: str) -> Iterator[Line]:
-        """Records of several types stand in their old order; those of one type in the order of their list."""
+        """Records of several types are in their old order; those of one type in the order of their list."""
         lists = [self._placed(name, listed(parent.get(name)), f"{place}.{name}") for name in names]
         for item in heapq.merge(*lists, key=lambda item: item.position):
             yield from self._record(item.name, item.record, item.number, item.place)

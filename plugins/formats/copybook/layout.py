@@ -234,7 +234,7 @@ def check_names(record: Item) -> None:
     before: set[str] = set()
     for item in all_items(record):
         if item.count_item and item.count_item not in before:
-            raise InvalidCopybook(f"{item.name} depends on {item.count_item}, which does not stand before it")
+            raise InvalidCopybook(f"{item.name} depends on {item.count_item}, which does not come before it")
         before.add(item.name)
         for name, count in Counter(_names_below(item.children)).items():
             if count > 1:
@@ -330,7 +330,7 @@ def _nest_children(statements: deque[_Statement], group: Clauses) -> Item:
             children.append(child)
     if item.kind != "group":
         if children:
-            raise InvalidCopybook(f"{item.name} has a picture, and {children[0].name} stands under it")
+            raise InvalidCopybook(f"{item.name} has both a picture and the subordinate item {children[0].name}")
         return item
     if not children:
         raise InvalidCopybook(f"{item.name} has no picture and nothing under it")
@@ -342,7 +342,7 @@ def _add_redefinition(children: list[Item], child: Item) -> None:
     """Adds an item to the last child, which it redefines. Raises InvalidCopybook when it redefines another item."""
     first = children[-1] if children else None
     if first is None or child.redefines not in (first.name, *(other.name for other in first.redefinitions)):
-        raise InvalidCopybook(f"{child.name} redefines {child.redefines}, which does not stand right before it")
+        raise InvalidCopybook(f"{child.name} redefines {child.redefines}, which does not come right before it")
     if child.has_variable_length or first.has_variable_length:
         raise InvalidCopybook(f"{child.name} redefines a place whose length varies")
     children[-1] = replace(first, redefinitions=(*first.redefinitions, child))

@@ -83,7 +83,7 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
     if 2 * len(wide) > len(first):
         line, cells = wide[0].line, len(wide[0].cells)
         message = f"the header is one column, {name[:MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
-        raise _error(f"{message}; do their names stand there? then write skip_first = {line - 1}", line)
+        raise _error(f"{message}; are their names in that line? then write skip_first = {line - 1}", line)
 
 
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:

@@ -335,7 +335,7 @@ def _late_quote_fault(record: CsvRecord, dialect: CsvDialect) -> str:
     for cell in dialect.split_raw(record.text) if quote and not dialect.skip_spaces else ():
         text = cell.strip()
         if text.startswith(quote) and cell[0] == " " and (text.endswith(quote) or text.count(quote) % 2):
-            return f'a space stands before a quote on line {record.line}; write spaces = "skip"'
+            return f'there is a space before a quote on line {record.line}; write spaces = "skip"'
     return ""
 
 

@@ -36,7 +36,7 @@ class HierarchyLevel:
 
 
 def level_number(segment: list[object], element: int) -> str:
-    """The own number (element 1) or the parent's (2). Leading zeros do not count, and a parent 0 is none."""
+    """The level's number (element 1) or the parent's (2). Leading zeros do not count, and a parent 0 is none."""
     return component_at(segment, element).strip(" ").lstrip("0")
 
 
@@ -64,7 +64,7 @@ def _read_levels(index: SegmentIndex) -> dict[int, HierarchyLevel]:
             level.parent.children.append(level)
             level.depth = level.parent.depth + 1
         if level.depth >= MAX_DEPTH:
-            raise ExpressionError(f"more than {MAX_DEPTH} {segment[0]} stand within each other", code="M791")
+            raise ExpressionError(f"more than {MAX_DEPTH} {segment[0]} are nested in each other", code="M791")
         previous = by_number[level_number(segment, 1)] = level
     return levels
 

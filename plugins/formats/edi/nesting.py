@@ -74,7 +74,7 @@ class _Flattening:
             if not level.code:
                 raise self._error('an HL needs its level code, as in ["HL", "", "", "S"]')
             if sibling is not None and sibling.code != level.code:
-                codes = f"HL {shown(level.code[:9])} stands beside HL {shown(sibling.code[:9])}"
+                codes = f"HL {shown(level.code[:9])} is on the same level as HL {shown(sibling.code[:9])}"
                 raise self._error(f"{codes}; put it with its segments into a list within the loop of its parent")
         if parent is not None:
             parent.has_children = True

@@ -98,7 +98,7 @@ class _Nesting:
                 yield self._finish(item)
                 return
         if not self._open:
-            text = f"segment {item.number}: {shown(item.tag[:20])} stands after the end of the interchange"
+            text = f"segment {item.number}: {shown(item.tag[:20])} comes after the end of the interchange"
             raise DecodeError(text, line=item.line)
         if item.tag == self._standard.lone and len(self._open) == 1 and item.fault is None:
             fields = {**self._standard.message.fields([]), "type": item.tag}
@@ -106,7 +106,7 @@ class _Nesting:
         elif item.fault is not None:
             self._open[-1].add_fault("syntax", item.fault.text, item)
         else:
-            self._open[-1].add_fault("syntax", f"{item.tag} stands outside of a message", item)
+            self._open[-1].add_fault("syntax", f"{item.tag} is outside of a message", item)
 
     def end(self, last: Scanned) -> Iterator[Unit]:
         """A message that the end of the body cuts off is a fault of its interchange too: others may be lost."""

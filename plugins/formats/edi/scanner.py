@@ -195,7 +195,7 @@ class Scanner:
             problem = "cut", f"the last segment has no {self._style.separators.terminator!r} at its end"
         elif not self._keeps_breaks and _LINE_BREAK.search(text):
             hint = 'write line_breaks = "remove" for wrapped lines, or "keep" if it belongs to the value'
-            problem = "syntax", f"a line break stands within the segment {shown(tag[:3])}; {hint}"
+            problem = "syntax", f"there is a line break in the segment {shown(tag[:3])}; {hint}"
         elif not TAG.fullmatch(tag):
             problem = "syntax", f"{shown(tag[:20])} is not the tag of a segment"
         if self._standard is X12 and (tag in _BINARY or self._cut_binary):

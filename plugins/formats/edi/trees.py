@@ -105,7 +105,7 @@ def _loop_head(index: SegmentIndex, start: int) -> list[Segment]:
 
 
 def _level_head(index: SegmentIndex, start: int) -> list[Segment]:
-    """The own segments of a level without its claims, benefits and lines."""
+    """A level's own segments without its claims, benefits and lines."""
     segments = index.segments[start : levels_of(index)[start].end]
     if segments[0][0] == "CPS":
         return _until(segments, frozenset({"LIN"}))

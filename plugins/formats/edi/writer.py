@@ -98,7 +98,7 @@ def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
         yield tree, "body"
         return
     if other := next((name for name in tree if name not in ("messages", "interchange", "group", "faults")), None):
-        raise EncodeError(f"body.{other!s:.60} cannot stand beside body.messages", code="M224", place="body")
+        raise EncodeError(f"body.{other!s:.60} cannot be used together with body.messages", code="M224", place="body")
     if not isinstance(tree["messages"], (list, tuple)) or not tree["messages"]:
         raise EncodeError("body.messages must be a list with at least one message", place="body.messages")
     for number, item in enumerate(tree["messages"]):

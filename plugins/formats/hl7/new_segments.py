@@ -244,7 +244,7 @@ def _foreign_shares(
 
 
 def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], rows: list[Row]) -> list[Any] | None:
-    """One item of the value for each owner: by the lists that the owners stand in, else by a list of their number."""
+    """One item of the value for each owner: by the lists that the owners are in, else by a list of their number."""
     value, first = listed(column.value), owners[0]
     name = first.instance.group.head.name if first.instance.head is not None else rows[first.marks[0][0]].name
     pattern = next((other for other in columns if other.name == name and other.is_nested), None)

@@ -84,7 +84,7 @@ def _is_in_order(structure: Group, shape: tuple[tuple[str, int], ...]) -> bool:
 
 
 class _Order:
-    """Orders one message. Without `follows_positions` the members of a group stand in the order of the structure."""
+    """Orders one message. Without `follows_positions` the members of a group are in the order of the structure."""
 
     def __init__(
         self, tree: Mapping[str, Any], place: str, originals: Sequence[str], *, follows_positions: bool = True
@@ -266,5 +266,5 @@ def _anchor(after: Any, named: Mapping[str, list[Row]], place: str) -> Row:
         raise EncodeError(f'{AFTER} names a segment, such as "PID" or "OBX[0]"', code="M760", place=place)
     rows, index = named.get(found[1], []), int(found[2] or -1)
     if not rows or index >= len(rows):
-        raise EncodeError(f"{place} is to stand after {after}, which is missing here", code="M760", place=place)
+        raise EncodeError(f"{place} must come after {after}, which is missing here", code="M760", place=place)
     return rows[index]

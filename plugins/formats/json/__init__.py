@@ -93,7 +93,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     depth: int = 100
     """The most nested levels (up to 200)."""
     duplicates: Literal["refuse", "last"] = "refuse"
-    """A key that occurs twice in an object is an error; with `"last"` the last value counts."""
+    """A key that occurs twice in an object is an error; with `"last"` the last value wins."""
     max_number: int = 1000
     """The most characters of a number, and its largest exponent."""
     max_size: Size = Size(64_000_000)

@@ -42,7 +42,7 @@ def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> Decode
         if token.is_key:
             level, key = token.levels[-1], _unquote(token.text)
             if duplicates and key in level.keys:
-                return _fault(text, token, "M211", f"the key {_shorten(key)} stands there twice")
+                return _fault(text, token, "M211", f"the key {_shorten(key)} occurs twice")
             level.keys.add(key)
         elif token.text in _CONSTANTS:
             return _fault(text, token, "M212", f"{token.text} is no JSON number")

@@ -230,7 +230,7 @@ def _object_of_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(tree) != len(pairs):
         times = Counter(key for key, _ in pairs)
         key = next(key for key, count in times.items() if count > 1)
-        raise _Fault("M211", f"the key {json.dumps(key[:40], ensure_ascii=False)} stands there twice")
+        raise _Fault("M211", f"the key {json.dumps(key[:40], ensure_ascii=False)} occurs twice")
     return tree
 
 

@@ -126,7 +126,7 @@ class MsgpackCodec:
             outer[key] = outer = {}
         kind, count = stream.read_head()
         if kind != "list" and count is not None:
-            raise DecodeError(f"what stands at {place} is no list", code="M219", place=place)
+            raise DecodeError(f"the value at {place} is not a list", code="M219", place=place)
         return before, count or 0, behind
 
     def _read_part(self, stream: ValueStream, outer: Any) -> Part | BadPart:

@@ -161,7 +161,7 @@ class Reader:
         for _ in range(count):
             key = read_key(stream)
             if key in fields:
-                raise Fault("M211", f'the key "{key[:40]}" stands there twice')
+                raise Fault("M211", f'the key "{key[:40]}" occurs twice')
             try:
                 fields[key] = self._read_value(stream, depth)
             except Fault as fault:

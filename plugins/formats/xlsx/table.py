@@ -28,7 +28,7 @@ Names = dict[int, str]
 
 MAX_SPOOLED_BYTES: Final = 4_000_000
 UNNAMED: Final = ""
-"""The key of the values that stand in columns without a name."""
+"""The key of the values that are in columns without a name."""
 _ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1")
 
 

@@ -217,7 +217,7 @@ class Writer:
         if len(keys) > 1 or isinstance(tree[keys[0]], (list, tuple)) or str(keys[0]).startswith(("@", "#")):
             names = ", ".join(f'"{key}"' for key in keys[:8])
             message = (
-                f'a document has one root, but here would stand {names}; write root = "NAME" to put them under one'
+                f'a document has one root, but this one would have {names}; write root = "NAME" to put them under one'
             )
             if len(keys) == 1:
                 message = f'a document has one root, but "{keys[0]}" is a list or no element; write root = "NAME"'
@@ -309,7 +309,7 @@ class Writer:
         if not self._options.may_lose_order:
             names = ", ".join(f'"{key}"' for key, _ in children[:8])
             message = (
-                f"{place} is a text with elements in it ({names}), and a tree does not say where they stand. For the "
+                f"{place} is a text with elements in it ({names}), and a tree does not keep their positions. For the "
                 f'text alone take its "{TEXT_KEY}"; to keep all, read with mode = "jsonml"; to write the elements '
                 'behind the text, write lossy = ["mixed"]'
             )

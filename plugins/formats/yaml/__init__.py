@@ -135,7 +135,7 @@ class YamlCodec:
             while type(event := reader.next_event()).__name__ != "SequenceEndEvent":
                 yield reader.line, reader.read_value(event, place, depth)
         elif type(event).__name__ != "ScalarEvent" or reader.read_value(event, place, depth) is not None:
-            reader.refuse(f"what stands at {place} is no list", "M219", place)
+            reader.refuse(f"the value at {place} is not a list", "M219", place)
         self._check_rest(reader, keys)
 
     def _check_rest(self, reader: Reader, keys: list[str]) -> None:
@@ -143,7 +143,7 @@ class YamlCodec:
         for taken in reversed(keys):
             while (key := reader.read_key("body")) is not None:
                 if key == taken:
-                    reader.refuse(f'the key "{key[:40]}" stands there twice', "M211")
+                    reader.refuse(f'the key "{key[:40]}" occurs twice', "M211")
                 reader.read_value(reader.next_event(), "body", self._options.depth)
         reader.next_event()
         if reader.start_document():

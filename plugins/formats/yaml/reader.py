@@ -153,7 +153,7 @@ class Reader:
         fields: dict[str, Any] = {}
         while (key := self.read_key(place)) is not None:
             if key in fields:
-                self.refuse(f'the key "{key[:40]}" stands there twice', "M211", place)
+                self.refuse(f'the key "{key[:40]}" occurs twice', "M211", place)
             fields[key] = self.read_value(next(self._events), f"{place}.{key}", depth)
         return fields
 

@@ -84,7 +84,7 @@ def _xml_text(text: str, is_attribute: bool) -> str:
 
 def _address(text: str) -> str:
     if _SCRIPT_URL.match(_BLANKS.sub("", text)):
-        raise ValueError("is a script, and stands in the place of an address")
+        raise ValueError("is a script, but an address is expected")
     return text
 
 

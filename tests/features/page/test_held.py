@@ -105,14 +105,14 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await press(tab, "Start the replay")
         await expect(tab.get_by_role("alert")).to_contain_text('"fast" is not a rate')
         await tab.get_by_label("Highest rate").fill("1/d")
-        await tab.get_by_label("Wait for each step").fill("9d")
+        await tab.get_by_label("Time limit for each step").fill("9d")
         await press(tab, "Start the replay")
         await run_until(bus, tab, succeeded=1)
         await check_page(tab, "held-replay")
         await press(tab, "Stop the replay")
         await expect(tab.locator("#progress")).to_contain_text("3 items stay as they are")
         await tab.get_by_role("link", name="Dry run of the rest").click()
-        await tab.get_by_label("Wait for each step").fill("9d")
+        await tab.get_by_label("Time limit for each step").fill("9d")
         await press(tab, "Start the replay")
         await run_until(bus, tab, phase="done")
         assert sorted(json.loads(body)["order"] for body in bus.harness.targets["erp"].bodies) == [*range(4711, 4715)]
@@ -160,7 +160,7 @@ async def test_items_are_waived_and_discarded_without_javascript(browser: Browse
         assert bus.harness.targets["erp"].bodies == [b'{"order":1,"total":5000}'], "not the one that came later"
         await tab.goto("/ui/held/parked")
         await tab.get_by_label(f"Select {unmatched[1]}").check()
-        await press(tab, "Go on with the ticked items")
+        await press(tab, "Continue with the selected items")
         await expect(tab).to_have_url(re.compile("ids="))
         await tab.get_by_label("Reason to discard").fill("a test order")
         await press(tab, "Discard it")
@@ -201,7 +201,7 @@ async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_
         real = '{"iban": "DE0212", "n": 1}'
         name = await send(bus, "files", real, "422")
         plain = await send(bus, "files", "1;Huber", "422")
-        assert "other letters are saved as UTF-8" in await bus.text(f"/ui/held/dead/item/{plain}")
+        assert "other letters that you type are saved as UTF-8" in await bus.text(f"/ui/held/dead/item/{plain}")
         (letter, _) = (await (await bus.client.get("/held/dead/show")).json())["letters"]
         masked = letter["failing"]["text"]
 

@@ -100,7 +100,7 @@ async def try_and_replay(tab: Page, erp: Peer) -> None:
     await press(tab, "Resume", "resumed")
     await tab.goto(dry_run)
     await tab.get_by_label("Highest rate").fill("2/s")
-    await tab.get_by_label("Wait for each step").fill("10m")
+    await tab.get_by_label("Time limit for each step").fill("10m")
     await tab.get_by_label("Reason").fill("version 2 works")
     await press(tab, "Start the replay")
     await expect(tab.locator("#progress")).to_contain_text("Each item that was sent has arrived")

@@ -34,7 +34,7 @@ async def test_a_dropped_message_goes_out_when_the_configuration_is_mended(tmp_p
     ) as plant:
         (uid,) = await plant.order(4704)
         address = f"/ui/messages/{uid}/again"
-        assert "sends it nowhere either" in await plant.post(address)
+        assert "does not send it to any target either" in await plant.post(address)
         await plant.apply()
         assert "processes the message again" in await plant.post(address)
         assert "Nothing was sent" in await plant.post(address)

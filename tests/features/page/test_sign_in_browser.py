@@ -49,7 +49,6 @@ async def test_sign_out_is_in_view_on_a_small_screen(browser: Browser, tmp_path:
             await tab.set_viewport_size({"width": width, "height": height})
             if height == 1024:
                 await tab.get_by_role("button", name="Menu").click()
-            await tab.screenshot(path=f"/tmp/ww/s{width}-{height}.png")
             await expect(tab.get_by_role("button", name="Sign out")).to_be_in_viewport(ratio=1)
 
 

@@ -92,7 +92,7 @@ async def test_apply_updates_or_warns_of_a_pause_that_ends_by_itself(
         (tmp_path / "routes.toml").write_text(MENDED + USERS)
         plan = config_history.requested_plan(bus.config, load(tmp_path / "routes.toml", bus.registry))
         assert said in await plant.post("/ui/config/apply", "ada", plan=plan.hash, **fields)
-        assert ("tried again by itself" in await plant.get("/ui/targets/erp")) == (sent == "WRONG")
+        assert ("esb tries the target again" in await plant.get("/ui/targets/erp")) == (sent == "WRONG")
 
 
 async def test_a_delivery_that_may_have_arrived_is_named_and_not_redirected(tmp_path: Path) -> None:

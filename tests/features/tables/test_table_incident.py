@@ -131,7 +131,7 @@ async def test_a_wrong_plant_is_corrected_approved_sent_and_undone(browser: Brow
 
             await follow(edith, "Update or replay messages")
             await look(edith, "after", "3 deliveries would still go out with the old values")
-            await press(edith, "Update what waits", "3")
+            await press(edith, "Update waiting deliveries", "3")
             await call(bus, "resume", "target", "erp")
             await press(edith, "Replay with the new rows", "2")
             await until(lambda: len(erp.seen) >= len(DEAD + DEAD + WAITING))
@@ -139,7 +139,7 @@ async def test_a_wrong_plant_is_corrected_approved_sent_and_undone(browser: Brow
             assert arrived == [{"order": order, "plant": 1100} for order in DEAD + WAITING]
 
             await follow(edith, "History")
-            await press(edith, "Undo…", "takes the change back")
+            await press(edith, "Undo…", "undoes the change")
             await have_it_approved(edith, anna, "The move is put off")
             await look(edith, "history", "1100 → 9999")
             await expect(edith.locator(".table-change")).to_contain_text(["Edited by edith, approved by anna"] * 2)

@@ -119,7 +119,7 @@ async def test_a_failure_after_the_file_is_written_says_that_the_change_will_cou
         refusal = await tables.act("/apply", await tables.draft(code="B", plant="Ulm"), status=409)
         obstacle.unlink()
         await tables.check()
-        assert tables.plant() == "Ulm" and "counts as soon as" in str(refusal)
+        assert tables.plant() == "Ulm" and "takes effect as soon as" in str(refusal)
 
 
 async def test_a_new_holiday_closes_its_target_and_its_undo_opens_it(tmp_path):

@@ -46,5 +46,5 @@ def release_failed(transaction: Transaction, target: str, until: float, after: i
 
 
 def _packed(flag: str) -> bytes:
-    """A flag as it stands in the stored parameters."""
+    """A flag as it is in the stored parameters."""
     return msgspec.msgpack.encode(flag) + msgspec.msgpack.encode(True)

@@ -51,7 +51,7 @@ class UnackedFrames:
         self, frame: ReceivedFrame, node: str, deliveries: Sequence[WireDelivery]
     ) -> Iterator[tuple[int, WireDelivery]]:
         """Adds a frame and yields its new deliveries with their numbers. A delivery that is here already and was sent
-        again belongs to this frame from now on; of its two copies the newer one counts."""
+        again belongs to this frame from now on; of its two copies the newer one wins."""
         entry = UnackedFrame(frame, node, len(deliveries), asyncio.get_running_loop().time())
         self._frame_count += 1
         for delivery in deliveries:

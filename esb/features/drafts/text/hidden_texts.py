@@ -22,7 +22,7 @@ COMMENT: Final = "#"
 
 
 class WrittenValue(Struct, frozen=True):
-    """A value as it stands in a text. The place of an assignment in a comment begins with `COMMENT`."""
+    """A value as it appears in a text. The place of an assignment in a comment begins with `COMMENT`."""
 
     place: Place
     value: object

@@ -74,7 +74,7 @@ def _check_text(text: str) -> str:
 
 
 def _list_expressions(config: Config, registry: Registry, added: str) -> Iterator[str]:
-    """All expressions of the configuration with this route. In other texts they stand in braces."""
+    """All expressions of the configuration with this route. In other texts they are in braces."""
     main = config.file.name
     outline = read_outline(config.file, registry, {**config.file_texts, main: f"{config.file_texts[main]}\n{added}"})
     found = [(item.text, item.is_template) for item in outline.expressions]

@@ -206,7 +206,7 @@ def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
 
 
 def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
-    """The reason why an own message stays; "" when it does not. A target recognises the repeat of a batch only when it
+    """The reason why a message stays; "" when it does not. A target recognises the repeat of a batch only when it
     is unchanged, and may give the results of the first attempt by their places. The store does not show whether a later
     attempt is under way."""
     mates = db.execute(_BATCH_MATES, (member.row,)).fetchall()

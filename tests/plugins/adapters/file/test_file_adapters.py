@@ -221,7 +221,7 @@ async def test_a_folder_that_vanishes_is_down_and_goes_on_when_it_is_back(tmp_pa
         await until(lambda: "route.files" in healths)
         (tmp_path / "drop").rmdir()
         await until(lambda: healths["route.files"].state == "down")
-        assert "folder away" in bus.services.healths["route.files"].reason
+        assert "folder missing" in bus.services.healths["route.files"].reason
         (tmp_path / "drop").mkdir()
         (tmp_path / "drop" / "c.csv").write_text("id,n\n1,x\n")
         await until((tmp_path / "drop" / "done" / "c.csv").exists)

@@ -243,8 +243,8 @@ REFUSED = {
     "device.tar": (lambda: tarred({"x": b""}, type=tarfile.CHRTYPE, devmajor=1, devminor=5), "a link or a device"),
     "cut.tar": (lambda: TAR[:1200], "cannot be read"),
     "headless.tar": (lambda: TAR[:1024], "cut off"),
-    "spoilt.tar": (lambda: TAR[:1024] + b"?" * 512 + TAR[1536:], "is no member"),
-    "joined.tar": (lambda: TAR + TAR, "is no member"),
+    "spoilt.tar": (lambda: TAR[:1024] + b"?" * 512 + TAR[1536:], "is not a member"),
+    "joined.tar": (lambda: TAR + TAR, "is not a member"),
     "header.tar": (
         lambda: tarred({"x": b""}, type=tarfile.XHDTYPE).replace(b"00000000000", b"77777777777", 1),
         "cannot be read",

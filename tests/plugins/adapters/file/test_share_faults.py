@@ -1,4 +1,4 @@
-"""A share that goes away, lies, or holds very large files: "folder away" and never "folder empty", and nothing twice."""
+"""A share that goes away, lies, or holds very large files: "folder missing" and never "folder empty", and nothing twice."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
     async with file_bus(tmp_path, CONFIG) as bus:
         (tmp_path / "drop" / "a.xml").write_text("a")
         await until(lambda: state(bus) == "down")
-        assert "folder away" in bus.services.healths["route.files"].reason
+        assert "folder missing" in bus.services.healths["route.files"].reason
         away = False
         await until((tmp_path / "drop" / "done" / "a.xml").exists)
         await until(lambda: state(bus) == "up" and delivered(tmp_path))
@@ -74,7 +74,7 @@ async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_th
             await until(lambda: not list((drop / "work").iterdir()))
         (drop / "local.xml").write_text("local")
         await until(lambda: state(bus) == "down")
-        assert "folder away" in bus.services.healths["route.files"].reason
+        assert "folder missing" in bus.services.healths["route.files"].reason
         assert "not mounted" in bus.services.healths["route.files"].reason
         assert (drop / "local.xml").exists()
         with small_disk(drop, "1m"):

@@ -94,7 +94,7 @@ def test_each_part_that_is_not_taken_is_named_with_its_reason() -> None:
             "b.pdf: it holds only the Mac's attributes of the file",
             "message/delivery-status: it is a report of a mail server",
             "message/external-body: it is only a link to a file",
-            "text: it stands behind the last part, where mail programs do not show it",
+            "text: it comes after the last part, where mail programs do not show it",
         ],
     )
     assert text(mail)[1][0] == "a.pdf: it is an attachment, and the source takes the text"

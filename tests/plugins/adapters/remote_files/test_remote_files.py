@@ -258,7 +258,7 @@ async def test_a_folder_that_can_be_entered_but_not_listed_is_not_empty(server: 
     folder, store = server.folder(), Store(services_for(server))
     server.put(folder / "a", b"a")
     folder.chmod(0o311)
-    assert (await run_until(server, folder, store)).startswith("down folder away")
+    assert (await run_until(server, folder, store)).startswith("down folder missing")
     folder.chmod(0o755)
 
 
@@ -277,7 +277,7 @@ async def test_a_missing_folder_is_reported_until_it_is_back(server: Server) -> 
     folder, store = server.folder() / "later", Store(services_for(server))
     given = {"after": "delete", "rename": False}
     async with opened("source", server, folder, store.services, **given) as source, running(source, store):
-        assert (await polls(store.services)).startswith("down folder away")
+        assert (await polls(store.services)).startswith("down folder missing")
         server.put(folder / "a", b"a")
         assert await polls(store.services) == "up"
     assert (store.bodies, tree(folder)) == ([b"a"], {})

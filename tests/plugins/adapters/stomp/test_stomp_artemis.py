@@ -112,7 +112,7 @@ async def test_queues_and_durable_subscriptions_lose_nothing_over_a_stop_of_esb_
         opened(TARGET, artemis.url, queue=f"{queue}.kept") as kept,
     ):
         for target in (topic, direct, kept):
-            await target.deliver(delivery(b"while esb is away"))
+            await target.deliver(delivery(b"while esb is disconnected"))
         async with bus(text) as (_, doubles):
             await until(lambda: len(doubles["erp"].taken) == 2)
             await asyncio.to_thread(artemis.restart)
@@ -120,9 +120,9 @@ async def test_queues_and_durable_subscriptions_lose_nothing_over_a_stop_of_esb_
                 await target.deliver(delivery(b"after the restart", "d2"))
             await until(lambda: doubles["erp"].bodies.count(b"after the restart") == 2)
             assert len(doubles["erp"].taken) == 4
-        await kept.deliver(delivery(b"while esb is away"))
+        await kept.deliver(delivery(b"while esb is disconnected"))
     async with other_client(artemis.port) as other:
-        assert await other.rest_of(f"{queue}.kept") == [b"while esb is away"]
+        assert await other.rest_of(f"{queue}.kept") == [b"while esb is disconnected"]
 
 
 async def test_a_message_has_the_same_id_for_each_consumer_r2(artemis, other, queue):

@@ -136,7 +136,7 @@ def test_a_text_that_is_no_whole_message_is_refused(body: bytes, words: str) -> 
     ("tree", "words"),
     [
         ({"patients": []}, "a map of the records"),
-        ({"P": [{"R": [{}]}]}, "R cannot stand below P"),
+        ({"P": [{"R": [{}]}]}, "R cannot be below P"),
         ({"P": [{"name": "x"}]}, "not the number of a field"),
         ({"P": [{"6": {"1": {"1": "x"}}}]}, "does not fit"),
         ({"P": [{"6": "Ł"}]}, "U\\+0141 is not in"),

@@ -148,7 +148,7 @@ FAULTS = [
     (ORDERS, b"UNZ+2", b"UNZ+3", "M730", "has 2 messages", "count"),
     (ORDERS, b"UNZ+2+77'\n", b"", "M730", 'interchange "77" has no UNZ', "end"),
     (ORDERS, b"UNT+10+1'\n", b"", "M730", 'message "1" has no UNT', None),
-    (ORDERS, b"UNH+2", b"FTX+x'UNH+2", "M210", "FTX stands outside of a message", None),
+    (ORDERS, b"UNH+2", b"FTX+x'UNH+2", "M210", "FTX is outside of a message", None),
     (ORDERS, b"UNZ+2+77'", b"UNZ+2+77'FTX'", "M210", "after the end", None),
     (ORDERS, b"UNS", b"uns", "M210", '"uns" is not the tag', None),
     (ORDERS, b"UNOC", b"UNOA", "M213", "is not ascii", None),

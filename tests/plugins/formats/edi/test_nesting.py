@@ -75,8 +75,8 @@ def test_a_hash_total_ignores_signs_and_points_and_keeps_ten_digits() -> None:
 @pytest.mark.parametrize(
     ("kind", "segments", "text"),
     [
-        ("856", [hl("S"), hl("O")], 'HL "O" stands beside HL "S"'),
-        ("856", [[hl("S")], [hl("O")]], 'HL "O" stands beside HL "S"'),
+        ("856", [hl("S"), hl("O")], 'HL "O" is on the same level as HL "S"'),
+        ("856", [[hl("S")], [hl("O")]], 'HL "O" is on the same level as HL "S"'),
         ("856", [hl("S"), [hl("O")], ["TD1"]], '"TD1" follows an inner HL'),
         ("856", [["HL"]], "needs its level code"),
         ("940", [["CTT"]], "only for the types"),

@@ -151,7 +151,7 @@ def test_limits_are_options() -> None:
 def test_a_fault_far_inside_a_large_document_is_still_named() -> None:
     keys = b"{" + b",".join(b'"%d":0' % number for number in range(150_000)) + b"}"
     assert len(json_codec().decode(keys).tree) == 150_000
-    with pytest.raises(DecodeError, match='key "7" stands there twice') as caught:
+    with pytest.raises(DecodeError, match='key "7" occurs twice') as caught:
         json_codec().decode(keys[:-1] + b',"7":1}')
     assert caught.value.code == "M211"
     with pytest.raises(DecodeError, match="NaN is no JSON number") as caught:

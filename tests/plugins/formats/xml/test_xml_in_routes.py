@@ -131,7 +131,7 @@ async def test_the_loss_of_the_order_of_siblings_is_named(
 def test_convert_names_the_loss_of_the_order_of_siblings(capsys: pytest.CaptureFixture[str]) -> None:
 
     convert_document(b"<R><h/><l/><h/></R>", codec(), json_codec())
-    assert '"h" stands between other elements' in capsys.readouterr().err
+    assert '"h" is between other elements' in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("end", ["/>", "></Line>", ">\n  </Line>"])
