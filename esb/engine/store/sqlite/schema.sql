@@ -38,7 +38,7 @@ CREATE TABLE keyed (
 CREATE TABLE delivery (
     id INTEGER PRIMARY KEY, message INTEGER NOT NULL, target TEXT NOT NULL, nr INTEGER NOT NULL DEFAULT 1,
     round INTEGER NOT NULL DEFAULT 0, state TEXT NOT NULL, due REAL, order_key TEXT, seq INTEGER,
-    line INTEGER,                                  -- 1: waits in its key's line; 2: stuck, and the line parks
+    line INTEGER,                                  -- 1: stands in its key's line; 2: stuck, and the line parks
     attempts INTEGER NOT NULL DEFAULT 0, crashes INTEGER NOT NULL DEFAULT 0, maybe_sent INTEGER NOT NULL DEFAULT 0,
     body INTEGER, edited INTEGER, size INTEGER NOT NULL DEFAULT 0, params BLOB, expires REAL, since REAL,
     holder TEXT, origin TEXT, error TEXT NOT NULL DEFAULT '', note TEXT NOT NULL DEFAULT '', fingerprint TEXT,
