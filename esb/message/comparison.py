@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import difflib
 import re
+import unicodedata
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
@@ -57,7 +58,9 @@ class Difference(Struct, frozen=True):
         if self.wanted is UNSET:
             return f"{place}: not expected, it was {format_value(self.got)}"
         got = "it is missing" if self.got is UNSET else f"it was {format_value(self.got)}"
-        return f"{place}: expected {format_value(self.wanted)}, {got}"
+        looks_equal = type(self.wanted) is type(self.got) is str and _composed(self.wanted) == _composed(self.got)
+        hint = "; one of them has its accents as separate characters" if looks_equal else ""
+        return f"{place}: expected {format_value(self.wanted)}, {got}{hint}"
 
 
 class DocumentFormat(Struct, frozen=True):
@@ -135,6 +138,10 @@ def format_json(value: Any, indent: int = 0) -> str:
 
 
 _encode_json: Final = msgspec.json.Encoder(enc_hook=str, decimal_format="number").encode
+
+
+def _composed(text: str) -> str:
+    return unicodedata.normalize("NFC", text)
 
 
 def _format_key(key: str | int) -> str:

@@ -162,3 +162,8 @@ def test_a_difference_has_its_path_and_both_values():
     ]
     (binary,) = compare_documents(b"\0\xff", b"\0\xfe\x81", DocumentFormat())
     assert str(binary) == "the whole: expected 2 bytes of binary data, it was 3 bytes of binary data"
+
+
+def test_texts_that_look_equal_get_a_hint():
+    (found,) = compare_trees("u\u0308", "\u00fc")
+    assert str(found).endswith("; one of them has its accents as separate characters")
