@@ -61,12 +61,18 @@ def walk(page: Path, reader: Reader, before: dict[int, Callable[[], object]]) ->
 
 
 def test_the_tutorial(reader: Reader) -> None:
-    reader.ports = {"8080": free_port()}
+    reader.ports = {"9001": free_port()}
 
     def in_the_shop() -> None:
         reader.folder = reader.folder / "shop"
 
     walk(DOCS / "getting-started" / "tutorial.md", reader, {2: in_the_shop})
+    assert "\n!" not in reader.terminal.type("esb status").text
+    assert reader.terminal.type("esb test").code == 0
+
+
+def test_the_guide_to_mapping(reader: Reader) -> None:
+    walk(DOCS / "tasks" / "map-an-order.md", reader, {})
 
 
 @pytest.mark.gnupg
@@ -176,6 +182,18 @@ def test_the_job_api_page_by_page(reader: Reader) -> None:
 
 def test_the_job_zip_to_rolling_csv(reader: Reader) -> None:
     job(reader, "zip-to-rolling-csv")
+
+
+def test_the_job_xml_order_to_json(reader: Reader) -> None:
+    job(reader, "xml-order-to-json")
+
+
+def test_the_job_rows_to_nested_and_back(reader: Reader) -> None:
+    job(reader, "rows-to-nested-and-back")
+
+
+def test_the_job_xml_or_json_in_a_field(reader: Reader) -> None:
+    job(reader, "xml-or-json-in-a-field")
 
 
 def test_the_job_file_to_file_json(reader: Reader) -> None:

@@ -39,6 +39,7 @@ PLACEHOLDERS = {
 PATIENCE = 60.0
 _FENCE = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 _NAMED = re.compile(r"`([\w./@-]+\.\w+)`[^`\n]*:\s*$")
+_ADDS = re.compile(r"\bAdd (?:to|this at the end of) `routes\.toml`:\s*$")
 _LOOKING = re.compile(
     r"(ls|cat|curl -s --unix|esb (status|account|messages|waiting(?! now)|canary status|\w+ (list|show)))\b"
 )
@@ -47,12 +48,14 @@ _END = "\x1e"
 
 @dataclass(frozen=True)
 class Block:
-    """One fenced block; `file` is the name that the line before it gives, "" for none."""
+    """One fenced block; `file` is the name that the line before it gives, "" for none. `adds`: the block has only
+    new or changed lines of that file."""
 
     kind: str
     text: str
     file: str
     place: str
+    adds: bool = False
 
 
 @dataclass(frozen=True)
@@ -83,8 +86,23 @@ def blocks(page: Path) -> list[Block]:
         named = _NAMED.search(line)
         number = text.count("\n", 0, match.start()) + 1
         place = f"{page.relative_to(ROOT)}:{number}" if page.is_relative_to(ROOT) else f"{page.name}:{number}"
-        found.append(Block(match[1], match[2], named[1] if named else "", place))
+        found.append(Block(match[1], match[2], named[1] if named else "", place, bool(_ADDS.search(line))))
     return found
+
+
+def with_additions(text: str, additions: str) -> str:
+    """A TOML text with each line of the additions in its section. A line replaces one with the same key."""
+    sections = re.split(r"(?m)^(?=\[)", text)
+    for section in re.split(r"(?m)^(?=\[)", additions)[1:]:
+        head, *lines = section.strip().splitlines()
+        at = next((at for at, old in enumerate(sections) if old.startswith(head) and "[[" not in head), None)
+        if at is None:
+            sections.append(f"\n{section}")
+        else:
+            keys = tuple(line.partition("=")[0] + "=" for line in lines)
+            old = [line for line in sections[at].strip().splitlines() if not line.startswith(keys)]
+            sections[at] = "\n".join([*old, *lines, "\n"])
+    return "".join(sections)
 
 
 def commands(block: Block) -> list[Command]:
@@ -199,7 +217,8 @@ class Reader:
         if block.file:
             path = self.folder / block.file
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(self.filled(block.text))
+            text = self.filled(block.text)
+            path.write_text(with_additions(path.read_text(), text) if block.adds else text)
         return []
 
     def _waits_for_the_bus(self) -> None:
