@@ -24,7 +24,6 @@ SAMPLE = (ROOT / "esb" / "config" / "starter" / "sample.xml").read_text()
 INSTALL = "docs/getting-started/install.md"
 NOT_RUN = {
     ("README.md", "make demo"): "tests/examples/test_demo.py runs it",
-    ("README.md", "make demo KEEP=1"): "the same",
     ("README.md", "make test"): "runs tests itself",
     (INSTALL, "python3 -m venv .venv"): "prepares the next line",
     (INSTALL, ".venv/bin/pip install ."): "needs a package index; .ci/smoke installs the wheel in this way",
@@ -546,11 +545,11 @@ def test_what_is_not_run_still_stands_in_its_page() -> None:
 
 
 def test_every_shell_block_of_the_readme_and_the_installation_is_run_or_in_the_list() -> None:
-    first, second, *rest = blocks(ROOT / "README.md")
+    first, main_job, _, second, *rest = blocks(ROOT / "README.md")
     (install,) = blocks(ROOT / INSTALL)
     shown = {("README.md", item.text.split(" #")[0].strip()) for item in commands(first)}
     assert shown | {(INSTALL, item.text) for item in commands(install)} == NOT_RUN.keys()
-    assert second.kind == "sh"
+    assert (main_job.kind, second.kind) == ("console", "sh")
     assert [block for block in rest if block.kind in ("sh", "console", "bash")] == []
 
 

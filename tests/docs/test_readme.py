@@ -1,8 +1,9 @@
-"""The second block of the README, typed by somebody who has the wheel and an empty folder."""
+"""The commands of the README, typed by somebody who has the wheel and a bare clone, or an empty folder."""
 
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -13,14 +14,24 @@ from support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-SECOND = blocks(ROOT / "README.md")[1]
+_, MAIN_JOB, MAP_LINES, SECOND, *_ = blocks(ROOT / "README.md")
 
 
 def test_the_second_block_is_the_one_that_the_project_promises() -> None:
-    kinds = [block.kind for block in blocks(ROOT / "README.md")]
-    assert kinds[:2] == ["sh", "sh"]
     wanted = "esb init shop\ncd shop\nesb run &\nesb send orders sample.xml\nesb status\nesb dead list\n"
     assert SECOND.text == wanted
+
+
+def test_two_samples_of_a_bare_clone_become_a_running_route(installed: Path, tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "examples" / "mapping", tmp_path / "examples" / "mapping")
+    shutil.copy(ROOT / "routes.toml", tmp_path)
+    (tmp_path / ".venv").symlink_to(installed.parent)
+    with reading(tmp_path, tmp_path / "no programs") as reader:
+        reader.follow(MAIN_JOB)
+        assert reader.terminal.type("command -v esb").text.strip() == str(tmp_path / ".venv" / "bin" / "esb")
+        assert "\n!" not in reader.terminal.type("esb status").text
+        assert reader.terminal.type("esb test").code == 0
+    assert set(MAP_LINES.text.splitlines()) <= set((tmp_path / "erp" / "routes.toml").read_text().splitlines())
 
 
 def next_of(text: str) -> str:
