@@ -18,7 +18,7 @@ import msgspec
 import tomlkit
 
 from esb.manual import search, stems
-from esb.manual.index import Index, build_index
+from esb.manual.index import IN_HEADING, Index, build_index
 from esb.manual.sections import INDEX, plain_text
 
 HERE: Final = Path(__file__).parent
@@ -124,6 +124,8 @@ def write_search_index(index: Index, addresses: Iterable[str], site: Path) -> No
         "synonyms": index.synonyms,
         "ranking": search.RANKING,
         "around_name": search.AROUND_NAME,
+        "name_among_words": search.NAME_AMONG_WORDS,
+        "in_heading": IN_HEADING,
         "sentence_end": search.SENTENCE_END,
         "stop_words": sorted(stems.STOP_WORDS),
         "irregular": stems.IRREGULAR,

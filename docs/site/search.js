@@ -23,9 +23,15 @@
     const choices = listChoices(words);
     const scores = scoreEntries(words, choices).map((score) => Math.round(score * 1e6));
     const order = [...scores.keys()].filter((n) => scores[n]).sort((a, b) => scores[b] - scores[a]);
-    const name = text.toLowerCase().trim().replace(/\s+/g, " ").replace(new RegExp(MANUAL.around_name, "g"), "");
+    const name = findName(text);
     const pages = placeDefinition(order.map((n) => MANUAL.entries[n]), name);
     return pages.slice(0, MANUAL.ranking.max_hits).map((entry) => ({ entry, line: findLine(entry, name, choices) }));
+  }
+
+  function findName(text) {
+    const whole = text.toLowerCase().trim().replace(/\s+/g, " ").replace(new RegExp(MANUAL.around_name, "g"), "");
+    const names = [whole, ...(whole.match(new RegExp(MANUAL.name_among_words, "g")) ?? [])];
+    return names.find((name) => MANUAL.entries.some((entry) => Object.hasOwn(entry.names, name))) ?? "";
   }
 
   function listChoices(words) {
@@ -89,12 +95,14 @@
   }
 
   function findLine(entry, name, choices) {
-    const rows = entry.names[name] === 1 ? entry.text.split("\n").filter((row) => row.toLowerCase().includes(name)) : [];
+    const rank = Object.hasOwn(entry.names, name) ? entry.names[name] : 0;
+    const rows = rank && rank < MANUAL.in_heading ? entry.text.split("\n").filter((row) => row.toLowerCase().includes(name)) : [];
     rows.sort((a, b) => a.toLowerCase().indexOf(name) - b.toLowerCase().indexOf(name));
     const lines = rows.length ? [rows[0]] : entry.text.split(new RegExp(MANUAL.sentence_end));
     const line = [...firstBest(lines, (line) => {
       const stems = joinStems(line);
-      return sum(choices.map((choice) => choice.some((phrase) => stems.includes(phrase)))) + MANUAL.ranking.sentence * line.endsWith(".");
+      const found = sum(choices.map((choice) => choice.some((phrase) => stems.includes(phrase))));
+      return (rank ? 0 : found) + MANUAL.ranking.sentence * line.endsWith(".");
     }) ?? ""];
     const shown = line.slice(0, MANUAL.ranking.max_line).join("");
     return line.length > MANUAL.ranking.max_line ? `${shown.slice(0, Math.max(shown.lastIndexOf(" "), 0))} …` : shown;

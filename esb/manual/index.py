@@ -15,6 +15,7 @@ from esb.manual.sections import INDEX, Section, split_sections, strip_markup
 from esb.manual.stems import join_stems
 
 GLOSSARY: Final = "concepts/glossary.md"
+IN_HEADING: Final = 3
 FUNCTIONS: Final = "reference/functions.md"
 WEIGHTS: Final = (
     (r"#from-\d+-to-\d+$|^reference/errors/", 0.45),
@@ -27,7 +28,7 @@ WEIGHTS: Final = (
 
 _LISTED_PAGE: Final = re.compile(r"^- \[([^\]]+)\]\(([^)#]+)\)(.*(?:\n  .*)*)", re.MULTILINE)
 _FIRST_CELL: Final = re.compile(r"\n\| (\[?`.*?) \|")
-_NAME: Final = re.compile(r"`\[*(?:esb )?([A-Za-z][\w. -]*?)(?:\.NAME)?(?:[`\]]| =)")
+_NAME: Final = re.compile(r"`\[*(?:esb )?((?:--)?[A-Za-z][\w. -]*?)(?:\.NAME)?(?:[`\]]| =)")
 _FUNCTION: Final = re.compile(r"(?=\b((?:[a-z]\w+\.)?\w+)\()")
 """Finds both `math.abs` and `abs`."""
 _COMMAND_CODE_OR_CLASS: Final = re.compile(r"^esb ([a-z -]+\b)|^([A-Z]\d{3}) |^((?:[A-Z][a-z]+){2,}|[a-z_]+)$")
@@ -45,10 +46,11 @@ class Entry(Struct, frozen=True):
     markdown: str
     weight: float
     names: Mapping[str, int]
-    """The keys, functions, commands and codes that it defines, in lower case: 2 in the heading, 1 in a table."""
+    """The keys, functions, commands and codes that it defines, in lower case, each with its rank. The rank is
+    `IN_HEADING`, 2 in a table of a general page, or 1 in a table of one adapter, format or step."""
     title_stems: str
     summary_stems: str
-    """The line on this page in the index of its folder."""
+    """The line on this page in the index of its folder, and the names."""
     heading_stems: str
     text_stems: str
 
@@ -93,15 +95,16 @@ def _list_entries(path: str, markdown: str, summary: str) -> Iterator[Entry]:
     page = sections[0].title
     title_stems, summary_stems = join_stems(page), join_stems(summary)
     for section in sections:
+        names = _find_names(path, section) if path.startswith("reference/") else {}
         yield Entry(
             path=path,
             anchor=section.anchor,
             title=f"{page} › {section.title}" if section.level > 1 else page,
             markdown=section.markdown,
             weight=next(weight for pattern, weight in WEIGHTS if re.search(pattern, f"{path}#{section.anchor}")),
-            names=_find_names(path, section) if path.startswith("reference/") else {},
+            names=names,
             title_stems=title_stems,
-            summary_stems=summary_stems,
+            summary_stems=summary_stems + join_stems(" ".join(names)),
             heading_stems=join_stems(section.title),
             text_stems=join_stems(strip_markup(section.markdown)),
         )
@@ -111,5 +114,6 @@ def _find_names(path: str, section: Section) -> dict[str, int]:
     cells = " ".join(_FIRST_CELL.findall(section.markdown))
     functions = _FUNCTION.findall(section.markdown.partition("\n|")[2] if path == FUNCTIONS else cells)
     in_heading = [*_NAME.findall(section.heading), *map("".join, _COMMAND_CODE_OR_CLASS.findall(section.title))]
-    names = dict.fromkeys(_NAME.findall(cells) + functions, 1) | dict.fromkeys(in_heading, 2)
+    names = dict.fromkeys(_NAME.findall(cells) + functions, 2 if path.count("/") == 1 else 1)
+    names |= dict.fromkeys(in_heading, IN_HEADING)
     return {name.strip().lower(): rank for name, rank in names.items()}

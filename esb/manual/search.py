@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.manual.index import Entry, Index
+from esb.manual.index import IN_HEADING, Entry, Index
 from esb.manual.sections import plain_text
 from esb.manual.stems import join_stems
 
@@ -47,6 +47,8 @@ class Ranking(Struct, frozen=True):
 RANKING: Final = Ranking()
 AROUND_NAME: Final = r"^esb |[`\"'\[\]]|\.name\b|\(\)$"
 """The parts of "esb plan", "[retry.NAME]" or "padLeft()" that are not the name."""
+NAME_AMONG_WORDS: Final = r"\b[a-z][0-9]{3}\b|\b[a-z0-9]+_[a-z0-9_]+|--[a-z-]+"
+"""An error code, a key or an option that cannot be an ordinary word."""
 SENTENCE_END: Final = r"\n|(?<=[a-z)]\.) (?=[A-Z]|esb)"
 
 
@@ -63,9 +65,16 @@ def search_manual(index: Index, text: str) -> list[Hit]:
     choices = _list_choices(index, words)
     scores = [round(score * 1e6) for score in _score_entries(index.entries, words, choices)]  # equal in both languages
     order = sorted((n for n, score in enumerate(scores) if score), key=lambda n: -scores[n])
-    name = re.sub(AROUND_NAME, "", " ".join(text.lower().split()))
+    name = _find_name(index.entries, text)
     pages = _place_definition(index.entries, [index.entries[n] for n in order], name)
     return [Hit(entry, _find_line(entry, name, choices)) for entry in pages[: RANKING.max_hits]]
+
+
+def _find_name(entries: Sequence[Entry], text: str) -> str:
+    """The whole text if the reference defines it, or else the first name in it. Empty if there is none."""
+    whole = re.sub(AROUND_NAME, "", " ".join(text.lower().split()))
+    names = [whole, *re.findall(NAME_AMONG_WORDS, whole, re.ASCII)]
+    return next((name for name in names if any(name in entry.names for entry in entries)), "")
 
 
 def _list_choices(index: Index, words: Sequence[str]) -> list[list[str]]:
@@ -137,16 +146,17 @@ def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: s
 
 
 def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:
-    """The line that defines the name, or else the first sentence with the most words."""
+    """The row that defines the name, the first sentence below its heading, or the sentence with the most words."""
     text = plain_text(entry.markdown)
-    rows = [row for row in text.split("\n") if name in row.lower()] if entry.names.get(name) == 1 else []
+    rank = entry.names.get(name, 0)
+    rows = [row for row in text.split("\n") if name in row.lower()] if 0 < rank < IN_HEADING else []
     rows.sort(key=lambda row: row.lower().index(name))
     lines = rows[:1] or re.split(SENTENCE_END, text)
 
     def count_words(line: str) -> float:
         stems = join_stems(line)
         found = sum(any(phrase in stems for phrase in choice) for choice in choices)
-        return found + RANKING.sentence * line.endswith(".")
+        return (0 if rank else found) + RANKING.sentence * line.endswith(".")
 
     line = max(lines, key=count_words, default="")
     return line if len(line) <= RANKING.max_line else line[: RANKING.max_line].rpartition(" ")[0] + " …"

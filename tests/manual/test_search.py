@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 from support.paths import ROOT
-from support.questions import EVERYDAY_QUESTIONS
+from support.questions import EVERYDAY_QUESTIONS, OTHER_QUESTIONS
+from support.small_configs import registry
 
 from esb.cli import COMMANDS
+from esb.expressions import Environment
 from esb.manual.index import GLOSSARY, build_index, read_synonyms
 from esb.manual.search import search_manual
 from esb.manual.sections import plain_text, split_sections
@@ -27,10 +29,11 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
     return folder
 
 
-def test_one_of_the_first_three_hits_answers_an_everyday_question() -> None:
-    hits = {question: find(question)[:3] for question in EVERYDAY_QUESTIONS}
-    missed = {key: hits[key] for key in hits if not any(re.search(EVERYDAY_QUESTIONS[key], hit) for hit in hits[key])}
-    assert len(missed) <= 1, missed
+@pytest.mark.parametrize(("questions", "least"), [(EVERYDAY_QUESTIONS, 12), (OTHER_QUESTIONS, 21)])
+def test_one_of_the_first_three_hits_answers_a_question(questions: dict[str, str], least: int) -> None:
+    hits = {question: find(question)[:3] for question in questions}
+    missed = {key: hits[key] for key in hits if not any(re.search(questions[key], hit) for hit in hits[key])}
+    assert len(questions) - len(missed) >= least, missed
 
 
 @pytest.mark.parametrize(
@@ -44,6 +47,10 @@ def test_one_of_the_first_three_hits_answers_an_everyday_question() -> None:
         ("[bus.outbox]", "#busoutbox", ""),
         ("esb dead release", "commands.md#esb-dead-release", ""),
         ("e203", "errors/E203.md", ""),
+        ("routes.toml:3:28 E203 no step named x", "errors/E203.md", "There is no"),
+        ("what does pause_after do", "#retryname-permanent", "pause_after · "),
+        ("--fail-under", "commands.md#esb-test", "--fail-under · "),
+        ("to", "route-keys.md", "to · "),
         ("ClientPool", "#clientpool", ""),
     ],
 )
@@ -52,10 +59,15 @@ def test_an_exact_name_finds_its_definition_first(name: str, place: str, line: s
     assert line in search_manual(build_index(ROOT / "docs"), name)[0].line
 
 
-def test_every_command_and_every_code_is_a_name() -> None:
+def test_every_key_function_command_and_code_is_a_name() -> None:
     names = {name for entry in build_index(ROOT / "docs").entries for name in entry.names}
-    codes = {page.stem.lower() for page in (ROOT / "docs" / "reference" / "errors").glob("*.md")}
-    assert {*COMMANDS, *codes} - names == set()
+    codes = {page.stem for page in (ROOT / "docs" / "reference" / "errors").glob("*.md")}
+    words = (ROOT / "esb" / "config" / "tools" / "words.toml").read_text()
+    keys = re.findall(r"^(\w+) = \{ about", words, re.MULTILINE)
+    assert len(keys) > 500
+    assert {
+        name.lower() for name in (*keys, *Environment(registry().functions).functions, *COMMANDS, *codes)
+    } - names == set()
 
 
 def test_tasks_come_before_the_reference_and_error_codes_and_upgrade_notes_come_last(tmp_path: Path) -> None:
@@ -79,7 +91,7 @@ def test_any_word_its_beginning_or_a_usual_word_of_the_glossary_finds_a_page(tmp
 
 def test_the_glossary_has_the_words_of_people_from_other_products() -> None:
     synonyms = read_synonyms((ROOT / "docs" / GLOSSARY).read_text())
-    for usual, ours in {"destination": "target", "DataWeave": "map", "daemon": "service", "filter": "keep"}.items():
+    for usual, ours in {"destination": "target", "DataWeave": "map", "daemon": "service", "skip": "keep"}.items():
         assert join_stems(ours).strip() in synonyms[join_stems(usual).strip()]
 
 

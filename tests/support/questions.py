@@ -1,8 +1,8 @@
 """Questions to the manual's search. Each has a pattern for the addresses (`path#anchor`) that answer it."""
 
 EVERYDAY_QUESTIONS = {
-    "map XML to JSON": r"^(tasks|getting-started)/.*map|^reference/maps",
-    "field mapping": r"^(tasks|getting-started)/.*map|^reference/maps",
+    "map XML to JSON": r"^tasks/(map-|jobs/xml-order-to-json)",
+    "field mapping": r"^tasks/map-|^reference/maps",
     "date format": r"^tasks/dates",
     "retry": r"^tasks/retries",
     "resend a message": r"^tasks/replay",
@@ -15,3 +15,37 @@ EVERYDAY_QUESTIONS = {
     "cron schedule": r"timer\.md",
     "HTTPS certificate": r"^tasks/https",
 }
+
+OTHER_QUESTIONS = {
+    "the partner says an order never arrived": r"find-a-message|troubleshooting",
+    "queue keeps growing": r"troubleshooting|lag-and|retries",
+    "get a text in Teams when a route fails": r"alerts",
+    "forgot admin password": r"users-and-roles",
+    "move esb to another machine": r"backup-and-upgrade",
+    "trust a self-signed certificate": r"tasks/https|tls",
+    "block outgoing connections": r"egress",
+    "too many requests 429": r"retries|retry-policies|limits-and|throttler",
+    "is data encrypted on disk": r"encryption-at-rest",
+    "send logs to Splunk": r"logs-and-tracing",
+    "fix a bad row and send it again": r"mended|replay|web-page.md#held|split.md#corr|troubleshooting",
+    "ssh key for sftp": r"sftp",
+    "get today's date": r"dates|days-and-times|functions.md#days",
+    "add 30 days to a date": r"dates|functions.md#days|days-and-times",
+    "trim whitespace": r"functions.md#texts",
+    "group rows by customer": r"rows-to-nested|functions.md#lists|map-an|maps.md",
+    "comma as decimal separator": r"formats/csv|functions.md#(numbers|types)|map-an",
+    "generate a UUID": r"functions",
+    "sort a list": r"functions.md#lists",
+    "fixed length records": r"fixed-width|host-export",
+    "pagination": r"api-page|adapters/http",
+    "EDIFACT ORDERS to JSON": r"edi",
+    "apply an XSL stylesheet": r"xslt",
+    "hardcode a constant in the output": r"maps.md|map-an|set-and-remove",
+    "call another API to enrich the message": r"content-enricher|ask-and-reply|query-for",
+    "return a synchronous response": r"request-reply",
+    "plugin entry point": r"write-a-plugin",
+    "access secrets from a plugin": r"write-a-plugin|plugin-interface|passwords",
+    "acknowledge a message in a custom source": r"write-a-plugin|write-an?-|plugin-interface|broker-kit",
+    "scaffold a plugin": r"write-a-plugin|esb-plugin-new",
+}
+"""Questions of operators, analysts and authors of plugins. The search does not answer all of them."""
