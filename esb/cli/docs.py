@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import sys
 from collections import defaultdict
+from functools import cache
 from itertools import dropwhile, takewhile
 from pathlib import Path
 from typing import Final
@@ -81,8 +83,8 @@ def format_page(text: str, folder: Path) -> str:
     """Markdown for the terminal: a link to another page becomes the command that shows it."""
 
     def format_link(link: re.Match[str]) -> str:
-        target = (folder / link[2]).resolve()
-        is_page = target.suffix == ".md" and target.is_relative_to(MANUAL.resolve())
+        target = Path(os.path.normpath(folder / link[2]))
+        is_page = target.suffix == ".md" and target.is_relative_to(MANUAL)
         return f"{link[1]} (esb docs {topic_name(target)})" if is_page else link[1]
 
     return _LINK.sub(format_link, _HTML.sub("", text)).rstrip()
@@ -93,6 +95,7 @@ def topic_name(page: Path) -> str:
     return page.parent.name if page.name == INDEX else page.stem
 
 
+@cache
 def list_topics() -> dict[str, Path]:
     """The pages by topic, without the error pages. The index of a folder comes before its pages."""
     pages = [page for page in MANUAL.glob("*/**/*.md") if page.parent.name != "errors"]
