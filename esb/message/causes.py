@@ -41,21 +41,21 @@ _POISON: Final = r"poison: the process died \d+ times"
 _REPEATED: Final = ("dropped", "unmatched")
 _OF_MESSAGES: Final = (
     _Sentence(("gathered",), f"gathered into ({_UID})"),
-    _Sentence(_REPEATED, f"duplicate of message {_UID}", "duplicate"),
+    _Sentence(_REPEATED, f"duplicate(?: of|: it came first as) message {_UID}", "duplicate"),
     _Sentence(_REPEATED, f"duplicate: message {_UID} had the key .+ first", "duplicate"),
     _Sentence(_REPEATED, "duplicate: node .+ has this key already", "duplicate"),
     _Sentence(_REPEATED, "duplicate: this row came before in the file .+, which this file corrects", "duplicate"),
     _Sentence(_REPEATED, r"duplicate: number -?\d+ (?:waits already|has gone on)", "duplicate"),
     _Sentence(("dropped",), "discarded: .*", "discarded"),
     _Sentence(("unmatched", "dropped", "dead", "quarantined"), "no case is true", "no-case"),
-    _Sentence(("quarantined", "open"), rf"{_POISON} while this message was planned(?:; \d+ parts .+)?", "poison"),
+    _Sentence(("quarantined", "open"), rf"{_POISON} while this (?:message was|was being) planned(?:; .+)?", "poison"),
 )
 _SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
     "message": _OF_MESSAGES,
     "blank message": (*_OF_MESSAGES, _Sentence((), "erased", "erased")),
     "delivery": (
-        _Sentence(("parked",), f"{_POISON} during the delivery", "poison"),
-        _Sentence(("parked",), "no-target: the configuration had no target with this name", "no-target"),
+        _Sentence(("parked",), f"{_POISON} (?:during the delivery|while (?:this|it) was under way)", "poison"),
+        _Sentence(("parked",), r"no-target: the \w+ had no target (?:with|of) this name", "no-target"),
         _Sentence(("superseded",), "replayed to .+", "replayed"),
         _Sentence(("due",), "D800 .+", "unnumbered"),
     ),
@@ -67,7 +67,7 @@ _SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
     "action": (_Sentence((), "plan ([0-9a-f]+)"),),
     "response": (_Sentence(("404",), "unknown request [A-Z]+ /.*", "unknown-request"),),
 }
-"""The sentences of released versions. They stay as they are when the bus gets other words."""
+"""The sentences of all releases, in the words of each. They stay as they are when the bus gets other words."""
 
 
 def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:

@@ -32,6 +32,13 @@ SENTENCES = [
     ("pause", "bus", "20 messages rejected in a row: status 400", "rejections", ""),
     ("action", "apply", f"plan {PLAN}", "", PLAN),
     ("response", "404", "unknown request GET /tables", "unknown-request", ""),
+    # In the words of 0.1:
+    ("message", "dropped", f"duplicate: it came first as message {UID}", "duplicate", ""),
+    ("message", "unmatched", f"duplicate: it came first as message {UID}", "duplicate", ""),
+    ("message", "quarantined", "poison: the process died 3 times while this was being planned", "poison", ""),
+    ("delivery", "parked", "poison: the process died 3 times while this was under way", "poison", ""),
+    ("delivery", "parked", "poison: the process died 3 times while it was under way", "poison", ""),
+    ("delivery", "parked", "no-target: the table had no target of this name", "no-target", ""),
 ]  # fmt: skip
 """The kind of record, its state and its text; then the cause and the link that the text states."""
 
