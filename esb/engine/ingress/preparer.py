@@ -153,7 +153,8 @@ class Preparer:
         """An invalid message that has no caller to reject it to: it needs attention."""
         body = replace(await self._store.bodies.write(incoming.body), media=_media_type(incoming))
         message = self._build_message(incoming, await self._store.body_rows.read_new(body), now)
-        new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error)
+        cause = "poison" if error.code == "M295" else ""
+        new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
         return Acceptance(message=new, source_id=incoming.source_id, source=self._name, position=incoming.position)
 
     def _admit(self, incoming: Incoming) -> Planner:

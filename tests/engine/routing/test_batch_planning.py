@@ -20,6 +20,7 @@ from support.kills_after_commits import deaths, taken
 from esb import Accepted, Component, Incoming, Invalid, Message, PipelinedAccept, hook
 from esb.clock import VirtualClock
 from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.store.startup import Crashes
@@ -146,6 +147,16 @@ async def test_a_message_that_has_killed_the_process_is_refused_and_its_batch_go
         first, poison, last = await acceptor(bus, "watched").many(numbered(0, 1, 2))
     assert (type(first), getattr(poison, "code", ""), type(last)) == (Accepted, "M295", Accepted)
     assert set(seen) == {0, 2}
+
+
+async def test_such_a_message_is_quarantined_with_its_cause_where_no_sender_takes_it_back_r15(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Crashes, "count", lambda crashes, kind, key: MAX_CRASHES if key == "1" else 0)
+    async with open_harness(CONFIG, plugins=[Watch()]) as bus:
+        _, poison = await acceptor(bus, "watched").many([replace(item, can_reject=False) for item in numbered(0, 1)])
+        message = (await bus.bus.store.query(read_journey, poison.id)).message
+    assert (message.state, message.cause) == ("quarantined", "poison")
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Container, Sized
 from contextlib import closing
-from typing import Protocol
+from typing import Protocol, cast
 
 from esb.engine.staged.store.step_requests import read_sender_answer
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS
@@ -68,8 +68,7 @@ def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
 
 def body_sha256(db: sqlite3.Connection, file: str) -> bytes | None:
     """The SHA-256 with which the body in this file was accepted. The file has the number of its row."""
-    found: bytes | None = select_value(db, "SELECT sha256 FROM body WHERE id = ?", (int(file),))
-    return found
+    return cast(bytes | None, select_value(db, "SELECT sha256 FROM body WHERE id = ?", (int(file),)))
 
 
 def body_file_names(db: sqlite3.Connection) -> set[str]:
