@@ -19,7 +19,8 @@ from typing import Final, cast
 from urllib.parse import urlencode
 
 from esb_plugins.adapters.http.address import Origin, connect_socket, parse_origin, split_url
-from esb_plugins.adapters.http.connection import CONTROL_CHARACTER, END_OF_HEAD, ClientConnection, Response
+from esb_plugins.adapters.http.connection import END_OF_HEAD, ClientConnection, Response
+from esb_plugins.adapters.http.options import CONTROL_CHARACTER
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -15,8 +15,6 @@ from msgspec import Struct
 
 from esb import DeliveryError, MaybeSent, Unavailable
 
-CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
-"""Control characters, which no header may contain (RFC 9110, 5.5). A tab is allowed."""
 END_OF_HEAD: Final = re.compile(rb"\r?\n\r?\n")
 _FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _INTERIM: Final = re.compile(rb"HTTP/1\.[01] 1(?!01)\d\d\b")

@@ -3,12 +3,16 @@ importing the server."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final, Literal
 
 from msgspec import Struct
 
 from esb import Duration, Encoding, Secret, Size
+
+CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
+"""Control characters, which no header may contain (RFC 9110, 5.5). A tab is allowed."""
 
 SignatureForm = Literal["standard", "github", "stripe", "plain"]
 _FORM_OF_HEADER: Final[Mapping[str, SignatureForm]] = {

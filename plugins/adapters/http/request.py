@@ -13,8 +13,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from aiohttp import web
-from esb_plugins.adapters.http.connection import CONTROL_CHARACTER
-from esb_plugins.adapters.http.options import Verify
+from esb_plugins.adapters.http.options import CONTROL_CHARACTER, Verify
 from esb_plugins.adapters.http.problems import RequestRefused
 
 from esb import ContentType, Reply

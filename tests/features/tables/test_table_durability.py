@@ -51,7 +51,7 @@ async def test_a_kill_at_each_step_leaves_the_old_or_the_new_table_everywhere(tm
         draft, write = await tables.draft(code="B", plant="Ulm"), tables.bus.store.write
 
         async def write_and_copy(change):
-            is_of_table = "table_" in getattr(change, "func", change).__module__
+            is_of_table = getattr(change, "func", change).__module__.startswith("esb.features.tables.")
             if is_of_table:
                 copy()
             result = await write(change)
