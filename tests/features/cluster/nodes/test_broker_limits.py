@@ -72,8 +72,8 @@ async def test_a_cancelled_consumer_counts_as_a_lost_queue_only_when_the_queue_i
                 await (await consumers[queue].channel.get_underlay_channel()).basic_cancel(tag)
             declared = await other.declare_queue(queue, durable=True, arguments=member.topology.queue_arguments(queue))
             await declared.consume(asyncio.Queue().put)
-        await until(lambda: consumers[queue].tag not in ("", tag) and member.lost_queue_count >= is_deleted)
-        assert member.lost_queue_count == is_deleted
+        await until(lambda: consumers[queue].tag not in ("", tag) and member.broker.lost_queue_count >= is_deleted)
+        assert member.broker.lost_queue_count == is_deleted
 
 
 async def test_a_deleted_control_queue_is_created_again(broker: Rabbit, tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ async def test_a_source_that_can_wait_stays_with_its_node_while_the_broker_is_aw
         member: Any = one.bus.cluster.node
 
         async def run(source: str) -> None:
-            async with member.leases.lease(source, can_wait=source == "poll"):
+            async with leases.Leases(member.broker, member.topology).lease(source, can_wait=source == "poll"):
                 begun.append(source)
 
         async with channel(broker) as holder:
