@@ -1,4 +1,4 @@
-"""Docstrings, comments and names in esb/ and plugins/ are plain technical English."""
+"""The manual, and the texts, comments and names of the source, are plain technical English."""
 
 from __future__ import annotations
 
@@ -137,3 +137,38 @@ def test_only_the_fixed_names_have_a_private_word(found: dict[str, dict[str, set
 )
 def test_riddles_are_recognised(source: str, riddles: list[str]) -> None:
     assert [kind for kind, _ in find_riddles(source, ast.parse(source))] == riddles
+
+
+UNIDIOMATIC = re.compile(
+    r"\b(?:(?:stands?|stood)\s+in\b(?!\s+for\b)|(?:an|the)\s+own\b|folder\s+away(?=[:`\"])|rules?\s+of\s+the\s+house"
+    r"|(?:change|draft|file|it)\s+(?:counts|does\s+not\s+count)"
+    r"\s+(?:yet|from\s+then|at\s+once|as\s+soon\s+as|only\s+after))",
+    re.IGNORECASE,
+)
+"""Write "is in", "its own", "folder missing", "house rules" and "takes effect"."""
+UNCHECKED = ("esb/features/new_map/", "docs/tasks/map-from-samples.md")
+
+
+@pytest.mark.slow
+def test_no_text_has_an_unidiomatic_phrase() -> None:
+    """SQL files are left out: a store keeps the comments of its schema."""
+    files = [*ROOT.glob("*.md"), ROOT / "benchmarks" / "README.md"]
+    for folder in ("docs", "esb", "plugins", "examples"):
+        files += [path for path in (ROOT / folder).rglob("*") if path.suffix in (".md", ".py", ".toml", ".html", ".js")]
+    found = {str(path.relative_to(ROOT)): UNIDIOMATIC.findall(path.read_text("utf-8")) for path in files}
+    assert {file: phrases for file, phrases in found.items() if phrases and not file.startswith(UNCHECKED)} == {}
+
+
+@pytest.mark.parametrize(
+    ("text", "is_found"),
+    [
+        ("It stands\nin the file.", True),
+        ("A repeat of an own message", True),
+        ("down: `folder away`", True),
+        ("the rules of the house", True),
+        ("It does not count yet.", True),
+        ("A mock stands in for the owner. Move the folder away. It counts from 1.", False),
+    ],
+)
+def test_unidiomatic_phrases_are_recognised(text: str, is_found: bool) -> None:
+    assert bool(UNIDIOMATIC.search(text)) == is_found
