@@ -254,11 +254,14 @@ def describe_impact(impact: ImpactJson) -> Iterator[str]:
         yield f"{count_tested(failed, impact)} would fail"
     else:
         yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
-    for name, why in (
-        ("bare", "not tested: the body is deleted"),
-        ("untried", "not tested: a configuration does not run the route here, or its schema registry fails"),
-        ("cut", f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
-        ("unknown", "not tested: the change sends requests to another system, whose replies are not known"),
+    for count, why in (
+        (impact.get("bare", 0), "not tested: the body is deleted"),
+        (
+            impact.get("untried", 0),
+            "not tested: a configuration does not run the route here, or its schema registry fails",
+        ),
+        (impact.get("cut", 0), f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
+        (impact.get("unknown", 0), "not tested: the change sends requests, and their replies are not known"),
     ):
-        if count := impact.get(name):
+        if count:
             yield f"{counted(count, 'message was', 'messages were')} {why}"
