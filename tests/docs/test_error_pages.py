@@ -17,6 +17,7 @@ from support.small_configs import WHOLE
 from esb.clock import SystemClock
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load_with_problems
+from esb.config.rules import check_rules
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.routing.component_services import BusServices
 from esb.errors import Problem
@@ -68,7 +69,7 @@ def problems(folder: Path, page: str, text: str) -> list[Problem]:
         async with BusServices(table, REGISTRY, SystemClock()) as services:
             return await try_open_steps(table, services.open)
 
-    return [*found, *asyncio.run(opened())]
+    return [*found, *asyncio.run(opened()), *check_rules(table, 0.0).problems]
 
 
 def test_every_code_has_a_page() -> None:

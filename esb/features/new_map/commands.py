@@ -53,7 +53,7 @@ def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: P
     """Add a route with the maps that turn one sample into the other, and a test. In a folder without routes.toml it
     begins a project.
 
-    What the samples do not prove is marked GUESS, and what has no rule GAP. `esb check` lists these marks."""
+    A rule that the samples do not prove is marked GUESS, and a field without a rule GAP. `esb check` lists both."""
     if len(sources) != len(results):
         raise click.UsageError("each --from needs its --to")
     if not NAME_PATTERN.fullmatch(name):

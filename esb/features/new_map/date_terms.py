@@ -59,11 +59,17 @@ def _formats_of(text: str) -> tuple[Format, ...]:
     languages = ["en", *sorted(LANGUAGES.keys() - {"en"})] if re.search(r"[^\W\d]{3}", text) else ["en"]
     ends = [at for at in range(6, len(text) + 1) if at in (6, 8, len(text)) or text[at] in " T,"]
     for day, end in product(_DAYS, ends):
-        spoken = languages if "%b" in day.lower() else ["en"]
-        if language := next((name for name in spoken if _reads(text[:end], (day, name))), ""):
-            between = re.split(r"\d", text[end:])[0]
-            times = [between + time + offset for time, offset in product(_TIMES, _OFFSETS)] if text[end:] else [""]
-            found += [(day + time, language) for time in times if "%" not in between]
+        start, rest = text[:end], text[end:]
+        if re.sub(r"%.", "", day) != re.sub(r"\w", "", start):  # spares the reader most formats
+            continue
+        spoken = ["de"] * ("%d. " in day) + languages if "%b" in day.lower() else ["en"]
+        language = next((name for name in spoken if _reads(start, (day, name))), "")
+        if language and not rest:
+            found.append((day, language))
+        elif language and (between := re.fullmatch(r"([ T,]{0,2})\d\d?(:?)\d\d.*", rest)):
+            offsets = _OFFSETS if re.search(r"[-+ZCT]", rest[2:]) else [""]
+            times = [time for time in _TIMES if (":" in time) == bool(between[2])]
+            found += [(day + between[1] + time + offset, language) for time, offset in product(times, offsets)]
     return tuple(form for form in found if _reads(text, form))
 
 
@@ -147,10 +153,10 @@ class DateTerms:
             rivals = [self._write(reading, form, wanted, zone) for zone in ("UTC", *_OTHER_ZONES) if has_time]
             yield term.doubted(self._doubt_zone(reading, rivals[0], wanted) if has_time else "")
             yield from rivals[:1]
-            yield from (rival.doubted("the time zone is not in the samples") for rival in rivals[1:])
             if has_time and len(reading.sources) == 1 and _ISO.fullmatch(text_of(_first(reading, wanted))):
                 as_written = Term.of(reading.sources[0]).then("left({}, 19)", lambda text: self._read_iso(text[:19]))
                 yield self._write(as_written, form, wanted)
+            yield from (rival.doubted("the time zone is not in the samples") for rival in rivals[1:])
 
     def _write(self, reading: Term, form: Format, wanted: Wanted, *zone: str, is_day: bool = False) -> Term:
         options = [*zone, *([form[1]] if form[1] != "en" else [])]

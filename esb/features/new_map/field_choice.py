@@ -10,7 +10,7 @@ from typing import Final
 
 from esb.features.new_map import number_terms as numbers
 from esb.features.new_map import text_terms as texts
-from esb.features.new_map.code_tables import find_code_sources
+from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms
 from esb.features.new_map.expression import compose, literal, spell
 from esb.features.new_map.names import OFTEN_MISSING
@@ -22,16 +22,16 @@ from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of
 _MAX_RELATED: Final = 60
 _DOUBT_COST: Final = 1.5
 _NAME_WEIGHT: Final = 1.5
-_MONEY: Final = ("amount", "price")
+_MONEY: Final = ("amount", "price", "value")
 
 
 class FieldChooser:
-    """Finds the rules of the fields of one map. `index` is the position of the item, if the map has one."""
+    """Finds the rules of the fields of one map. `indexes` are positions of its item, `made` are sums of its lists."""
 
-    def __init__(self, scope: Scope, zone: tzinfo, index: Column | None, made: Sequence[Column]) -> None:
+    def __init__(self, scope: Scope, zone: tzinfo, indexes: Sequence[Column], made: Sequence[Column]) -> None:
         self._scope = scope
         self._zone = zone
-        self._index = index
+        self._indexes = indexes
         self._totals: Final = [*numbers.list_totals(scope), *made]
 
     @cached_property
@@ -86,8 +86,8 @@ class FieldChooser:
         )
         for column in dict.fromkeys([*related, *rounded, *self._totals]) if shape.numbers else ():
             yield from numbers.list_conversions(column, wanted, shape, self._scope)
-        if self._index is not None:
-            yield from numbers.list_positions(wanted, shape, self._scope, self._index)
+        for index in self._indexes:
+            yield from numbers.list_positions(wanted, shape, self._scope, index)
         for column in self._scope.columns if texts.find_truths(wanted.distinct) else ():
             yield from texts.list_truths(column, wanted, self._scope)
 
@@ -101,10 +101,11 @@ class FieldChooser:
             yield from texts.list_conditions(column, wanted, self._scope)
         if isinstance(text := wanted.distinct[0], str):
             yield from texts.list_joined_lists(self._scope, wanted)
-            pieces = [piece for column in related for piece in texts.list_pieces(column, text)]
+            own = {column: text_of(column.values[wanted.probes[0]]) for column in related}
+            pieces = [piece for column in related for piece in texts.list_pieces(column, own[column], text)]
             pieces += self._dates.list_pieces(wanted)
-            if self._index is not None:
-                pieces += texts.list_position_pieces(self._index, text)
+            for index in self._indexes:
+                pieces += texts.list_position_pieces(index, text)
             yield from texts.list_joins(pieces, wanted)
 
     def _find_doubt(self, fitting: Sequence[Term], wanted: Wanted) -> str:
@@ -149,7 +150,9 @@ class FieldChooser:
         return ""
 
     def _may_be_missing(self, term: Term, wanted: Wanted) -> bool:
-        """Whether senders usually leave such a field out. A table has all its cells."""
+        """Whether senders usually leave such a field out, or its item is a guess. A table has all its cells."""
+        if any(column.doubt and not column.is_derived for column in term.sources):
+            return term.keeps_missing and not term.takes_blanks
         names = term.sources[0].name.own | wanted.name.own
         is_field = len(term.sources) == 1 and not term.sources[0].is_derived and term.keeps_missing
         return is_field and not (term.is_copy and self._scope.source.has_rows) and not names.isdisjoint(OFTEN_MISSING)
@@ -200,9 +203,8 @@ def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
 
 def _rank(terms: Sequence[Term], wanted: Wanted) -> list[Term]:
     def cost(term: Term) -> float:
-        likeness = max(wanted.name.likeness(column.name) for column in term.sources)
         is_product = len(term.sources) == 2 and any(column.name.has("quantity") for column in term.sources)
-        likeness += is_product and wanted.name.has("amount")
+        likeness = _likeness(term, wanted) + (is_product and wanted.name.has("amount"))
         return term.total_cost + _DOUBT_COST * bool(term.any_doubt) - _NAME_WEIGHT * likeness
 
     return sorted(terms, key=cost)
@@ -214,7 +216,7 @@ def _resembles(term: Term, wanted: Wanted) -> bool:
 
 
 def _has_same_name(column: Column, wanted: Wanted) -> bool:
-    return not (column.name.own & wanted.name.own).isdisjoint(_MONEY)
+    return "price" in column.name.own & wanted.name.own or not column.name.spelled.isdisjoint(wanted.name.spelled)
 
 
 def _is_plausible(term: Term, wanted: Wanted) -> bool:
@@ -226,26 +228,34 @@ def _is_plausible(term: Term, wanted: Wanted) -> bool:
 
 
 def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
-    """Whether a term that fits too leaves the best one open. Fields that mean the same do not."""
-    own, its = best.sources[0], other.sources[0]
+    """Whether a term that fits too leaves the best one open. A detour does not, nor a field that means the same."""
     if other.sources == best.sources:
         return other.cost < best.cost + 0.3 and other.expression != best.expression
-    if own.is_derived and its.is_derived and own.name.own == its.name.own and own.keys[-1:] == its.keys[-1:]:
+    if set(other.sources) == set(best.sources):
         return False
-    is_named = max(wanted.name.likeness(column.name) for column in best.sources) > max(
-        wanted.name.likeness(column.name) for column in other.sources
-    )
-    if its.is_derived and not own.is_derived and len(best.sources) == 1:  # the sender has counted or added already
-        is_position = its.name.has("position") and not its.keys and own.name.has("position", "id", "line")
-        if is_position or (
-            wanted.evidence >= 3 and wanted.name.likeness(own.name) >= wanted.name.likeness(its.name) / 2
-        ):
-            return False
-    if own.is_derived and its.is_derived and wanted.evidence >= 4 and its.keys != own.keys:
+    if other.doubt and not best.any_doubt and other.total_cost > best.total_cost:
         return False
-    is_detour = other.total_cost + bool(other.any_doubt) >= best.total_cost + 0.5
-    if is_detour and (wanted.evidence >= 5 or (is_named and len(wanted.distinct) > 1)) and other.cost > best.cost + 0.5:
+    own, its = best.sources[0], other.sources[0]
+    if its.is_derived and len(best.sources) == 1 and _gives_the_same(its, own, wanted):
         return False
-    if its.cost >= own.cost + 0.5 and not own.doubt and (own.name.own & its.name.own or is_named):
-        return False  # the same value in the head and in the lines
-    return not (is_named and len(wanted.distinct) > 2) and not (own.name.has("currency") and its.name.has("currency"))
+    is_named = _likeness(best, wanted) > _likeness(other, wanted)
+    is_detour = other.cost > best.cost + 0.5 and other.total_cost + bool(other.any_doubt) >= best.total_cost + 0.5
+    if is_detour and (wanted.evidence >= 5 or (is_named and len(wanted.distinct) > 1)):
+        return False
+    is_repetition = its.cost >= own.cost + 0.5 and not own.doubt and (is_named or bool(own.name.own & its.name.own))
+    is_currency = own.name.has("currency") and its.name.has("currency")
+    return not (is_repetition or is_currency or (is_named and len(wanted.distinct) > 2))
+
+
+def _gives_the_same(derived: Column, best: Column, wanted: Wanted) -> bool:
+    """Whether a position or a total is one that the sender has written too, or that another list gives too."""
+    if not derived.keys and derived.name.has("position"):
+        return not best.is_derived and best.name.has("position", "id", "line")
+    if best.is_derived:
+        is_same_list = best.name.own == derived.name.own and best.keys[-1:] == derived.keys[-1:]
+        return is_same_list or (wanted.evidence >= 4 and best.keys != derived.keys)
+    return wanted.evidence >= 3 and wanted.name.likeness(best.name) >= wanted.name.likeness(derived.name) / 2
+
+
+def _likeness(term: Term, wanted: Wanted) -> float:
+    return max(wanted.name.likeness(column.name) for column in term.sources)

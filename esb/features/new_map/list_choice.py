@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import combinations, islice, pairwise
+from itertools import combinations, islice
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.features.new_map.expression import Expression, Ref, compose, free_name, literal, spell, with_variables
-from esb.features.new_map.names import Name, is_line_name, singular, words_of
-from esb.features.new_map.number_terms import flatten, items_at
+from esb.features.new_map.expression import Expression, Ref, compose, literal, spell, with_variables
+from esb.features.new_map.flat_lists import Levels, flatten
+from esb.features.new_map.names import Name, is_line_name, singular
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.values import has_value, leaves_of, loose_keys, number_of, text_of
 
@@ -22,17 +22,19 @@ _MAX_FIELDS: Final = 60
 _MAX_CODES: Final = 12
 
 Lists = Sequence[Sequence[Any]]
+Leaves = dict[tuple[int, int], list[Any]]
+"""The single values of some wanted items, by their case and position."""
 
 
 class Arrangement(Struct, frozen=True, kw_only=True):
-    """A candidate for `each`, with its items in each case. With `by` an item is the list of a group's rows. `parents`
-    has the names under which the items of flattened lists stand in each item, and `keys` is the innermost list."""
+    """A candidate for `each`, with its items in each case. With `by` an item is the list of a group's rows, and
+    with `levels` a `FlatItem`. `keys` lead to the innermost list."""
 
     expression: Expression
     items: Lists
     keys: Keys
     by: Sequence[Expression] = ()
-    parents: Sequence[tuple[str, Keys]] = ()
+    levels: Levels | None = None
     cost: float = 0
     doubt: str = ""
     is_single: bool = False
@@ -54,40 +56,45 @@ class ListChooser:
         self._known_keys: dict[int, tuple[Any, frozenset[str]]] = {}
 
     def choose(self) -> Arrangement | None:
-        """The arrangement whose items share most values with the wanted ones; None if no list explains them."""
-        rated = [(self._rate(found), found) for source in self._list_sources() for found in self._arrange(source)]
+        """The arrangement whose items share most values with the wanted ones; None if no list explains them. The
+        values in lists within the items count only if no other value is in the source."""
+        own = {place: list(leaves_of(self._wanted[place[0]][place[1]], 0)) for place in self._probes}
+        every = {place: list(leaves_of(self._wanted[place[0]][place[1]])) for place in self._probes}
+        leaves = own if (reachable := self._rate_scope(own)) else every
+        reachable = reachable or self._rate_scope(every)
+        found = [one for source in self._list_sources() for one in self._arrange(source)]
+        rated = [((self._rate(one, leaves), self._rate(one, every)), one) for one in found]
         if not rated:
             return None
-        rated.sort(key=lambda pair: (-pair[0], pair[1].cost))
-        (rating, best), reachable = rated[0], self._rate_scope()
-        if rating == 0:
+        rating, best = min(rated, key=lambda pair: (-pair[0][0], pair[1].cost - pair[0][1] / (1 + pair[0][1])))
+        if rating[1] == 0:
             is_sure = max(self._counts) > 1 and not best.doubt and not best.by and reachable == 0
             return _doubted(best, "only the numbers of the items agree") if is_sure else None
-        if rating * 2 < reachable and (best.is_single or best.doubt or max(self._counts) == 1):
+        if rating[1] * 2 < reachable and (best.is_single or best.doubt or max(self._counts) == 1):
             return None
-        for other_rating, other in rated[1:]:
+        for other_rating, other in rated:
             is_nested = best.keys[: len(other.keys)] == other.keys or other.keys[: len(best.keys)] == best.keys
             if other_rating == rating and not is_nested and other.cost < best.cost + 0.5:
                 return _doubted(best, f"{spell(other.expression)} fits the samples too")
         return best
 
-    def _rate(self, found: Arrangement) -> int:
+    def _rate(self, found: Arrangement, leaves: Leaves) -> int:
         """The number of wanted values that are in the item at their position."""
         rating = 0
-        for case, at in self._probes:
+        for (case, at), values in leaves.items():
             item = found.items[case][at]
             keys = self._keys_of(item[0] if found.by and not self._has_lists else item)
-            rating += sum(_is_among(leaf, keys) for leaf in leaves_of(self._wanted[case][at]))
+            rating += sum(_is_among(value, keys) for value in values)
         return rating
 
-    def _rate_scope(self) -> int:
+    def _rate_scope(self, leaves: Leaves) -> int:
         """The number of wanted values that are anywhere in the scope."""
         rating, known = 0, {}
-        for case, at in self._probes:
+        for (case, _), values in leaves.items():
             if case not in known:
-                values = (column.values[case] for column in self._scope.columns)
-                known[case] = frozenset().union(*(loose_keys(text_of(value)) for value in values))
-            rating += sum(_is_among(leaf, known[case]) for leaf in leaves_of(self._wanted[case][at]))
+                texts = (text_of(column.values[case]) for column in self._scope.columns)
+                known[case] = frozenset().union(*map(loose_keys, texts))
+            rating += sum(_is_among(value, known[case]) for value in values)
         return rating
 
     def _keys_of(self, item: Any) -> frozenset[str]:
@@ -120,12 +127,14 @@ class ListChooser:
         )  # fmt: skip
         yield plain
         if above and sum(map(len, lists)) >= sum(self._counts):
-            yield _with_parents(plain, [*above, found], scope)
+            levels = Levels([*above, found], scope.source)
+            flat = [levels.list_items(case) for case in range(scope.size)]
+            yield replace(plain, expression=levels.write(), items=flat, levels=levels, cost=cost + 0.3)
         if not found.is_single and len(above) < 2:
             items = list(islice((item for items in lists for item in items), 200))
             for inner in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items).lists:
                 if inner.cost < 0.2 and (not inner.is_single or is_line_name(inner.keys[-1])):
-                    yield from self._list_flattened(flatten(found, inner, scope), (*above, found))
+                    yield from self._list_flattened(flatten(found, inner, scope.source), (*above, found))
 
     def _may_suffice(self, found: SourceList, above: Sequence[SourceList]) -> bool:
         """A list of an outer map is the same for all items, so it is only read if it fits the first ones."""
@@ -159,7 +168,7 @@ class ListChooser:
         yield from subsets
         for subset in sorted(subsets, key=lambda subset: subset.cost)[:4]:
             yield from self._list_orders(subset, fields)
-        if counts != self._counts or self._has_lines():
+        if not source.levels and (counts != self._counts or self._has_lines()):
             yield from self._list_groups(source, fields)
 
     def _has_lines(self) -> bool:
@@ -218,14 +227,14 @@ class ListChooser:
             yield _doubted(replace(one, cost=source.cost + one.cost), doubt)
 
     def _is_in_order(self, source: Arrangement) -> bool:
-        """Whether each probed item fits its own position at least as well as its neighbours do."""
+        """Whether the probed items fit their own positions about as well as any other."""
+        own = best = 0
         for case, at in self._probes:
             leaves = list(leaves_of(self._wanted[case][at]))
             near = source.items[case][:_PROBED_PAIRS]
             ratings = [sum(_is_among(leaf, self._keys_of(item)) for leaf in leaves) for item in near]
-            if ratings[at] < max(ratings) or not ratings[at]:
-                return False
-        return True
+            own, best = own + ratings[at], best + max(ratings)
+        return own > 0 and (own == best or (own >= 0.9 * best and len(self._probes) == _PROBED_PAIRS))
 
     def _list_groups(self, source: Arrangement, fields: Sequence[ItemField]) -> Iterator[Arrangement]:
         """Groups by one field, or else by two."""
@@ -336,42 +345,3 @@ def _through_lines(found: SourceList, scope: Scope) -> Ref:
     if is_inner and is_line_name(keys[-2]) and singular(keys[-2]) == keys[-2] and ref.steps[-2].startswith("."):
         return replace(ref, steps=(*ref.steps[:-1], "[*]", ref.steps[-1], "[*]"))
     return ref
-
-
-def _with_parents(plain: Arrangement, levels: Sequence[SourceList], scope: Scope) -> Arrangement:
-    """The flattened list whose items are objects with the item of each level."""
-    names = name_levels([level.keys for level in levels])
-    paths = [inner.keys[len(outer.keys) :] for outer, inner in pairwise(levels)]
-
-    def expand(items: Sequence[Any], level: int, above: dict[str, Any]) -> Iterator[dict[str, Any]]:
-        for item in items:
-            if level == len(paths):
-                yield {**above, names[level]: item}
-            else:
-                own = {**above, names[level]: _without(item, paths[level])}
-                yield from expand(items_at(item, paths[level], scope), level + 1, own)
-
-    expression = compose("{}", "{" + ", ".join(f'"{name}": {name}' for name in names) + "}")
-    for level in reversed(range(len(levels))):
-        steps = levels[level].ref.steps[len(levels[level - 1].ref.steps) :] if level else ()
-        path = names[level - 1] + "".join(step for step in steps if step != "[*]") if level else levels[0].ref
-        expression = compose("{}.map({}, {})" + ".flatten()" * (level < len(paths)), path, names[level], expression)
-    items = [list(expand(levels[0].items[case], 0, {})) for case in range(scope.size)]
-    parents = list(zip(names, (level.keys for level in levels), strict=True))
-    return replace(plain, expression=expression, items=items, parents=parents, cost=plain.cost + 0.3)
-
-
-def _without(node: Any, path: Keys) -> Any:
-    """A copy of an object without the field at a path."""
-    if not isinstance(node, dict):
-        return node
-    kept = {key: value for key, value in node.items() if key != path[0]}
-    return {**kept, path[0]: _without(node[path[0]], path[1:])} if path[1:] and path[0] in node else kept
-
-
-def name_levels(paths: Sequence[Keys]) -> list[str]:
-    """Different names of variables for the items of these lists."""
-    names: list[str] = []
-    for keys in paths:
-        names.append(free_name(singular(keys[-1]) if keys and words_of(keys[-1]) else "record", names))
-    return names

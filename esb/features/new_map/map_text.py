@@ -103,13 +103,13 @@ class MapWriter:
         self._maps[name] = []  # keeps its place before the maps within
         names.name_repeated(_list_refs(node))
         made = {ref.made for ref in _list_refs(node) if ref.variable == "made"}
-        table = _Table(self, name, names, made, path)
-        fields = list(table.write_sections((), node))
+        own = _FieldWriter(self, name, names, made, path)
+        fields = list(own.write_sections((), node))
         definitions = [*(body.list_definitions() if body else ()), *names.list_definitions()]
         lets = [Line(f'"let {key}" = {_format_expression(text)}') for key, text in definitions]
-        has_own_lines = bool(lets or table.lists) or fields[0].text != ""
+        has_own_lines = bool(lets or own.lists) or fields[0].text != ""
         header = [Line(f"[map.{name}]")] if has_own_lines else []
-        self._maps[name] = [*header, *lets, *table.lists, *fields[0 if has_own_lines else 1 :]]
+        self._maps[name] = [*header, *lets, *own.lists, *fields[0 if has_own_lines else 1 :]]
 
     def write_each(self, node: Each, path: Keys, names: Names) -> str:
         """Writes the map of the items, and returns the value that uses it."""
@@ -136,7 +136,7 @@ class MapWriter:
         return keys[0].rule
 
 
-class _Table:
+class _FieldWriter:
     """Writes the fields of one map. `made` are the paths of the lists that other fields add up."""
 
     def __init__(self, writer: MapWriter, name: str, names: Names, made: Collection[Keys], path: Keys | None) -> None:

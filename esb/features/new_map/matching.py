@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from esb.features.new_map.expression import Expression, Ref, compose, field_step, refs_of, spell
 from esb.features.new_map.field_choice import FieldChooser
+from esb.features.new_map.flat_lists import FlatItem, Levels
 from esb.features.new_map.list_choice import Arrangement, ListChooser
 from esb.features.new_map.names import Name, is_line_name, is_list_in
 from esb.features.new_map.outline import Each, Fields, Gap, Listed, Node, Rule, format_path, walk
@@ -43,9 +44,9 @@ def find_outline(source: Side, wanted: Side, zone: tzinfo) -> Node:
 class _Pending:
     """The fields of one map, which get their rules after its lists, because they may add up those lists."""
 
-    def __init__(self, scope: Scope, index: Column | None) -> None:
+    def __init__(self, scope: Scope, indexes: Sequence[Column]) -> None:
         self.scope: Final = scope
-        self.index: Final = index
+        self.indexes: Final = indexes
         self.fields: Final[list[tuple[Any, Any, Wanted]]] = []
         """Each with the object or list that takes its rule, and the key there."""
         self.totals: Final[list[Column]] = []
@@ -64,12 +65,12 @@ class _Matcher:
         """The single elements that were taken for the lines of the document."""
 
     def match_document(self) -> Node:
-        return self._match_map(_Pending(Scope.of_body(self._source, self._repeating), None), (), self._wanted.trees)
+        return self._match_map(_Pending(Scope.of_body(self._source, self._repeating), ()), (), self._wanted.trees)
 
     def _match_map(self, pending: _Pending, path: Keys, nodes: Sequence[Any]) -> Node:
         result: list[Node] = [Gap("")]
         self._match(pending, path, nodes, result, 0)
-        chooser = FieldChooser(pending.scope, self._zone, pending.index, pending.totals)
+        chooser = FieldChooser(pending.scope, self._zone, pending.indexes, pending.totals)
         for holder, key, wanted in pending.fields:
             holder[key] = _unless_open(chooser.choose(wanted), pending)
         return _with_doubts_of_lists(result[0])
@@ -133,7 +134,9 @@ class _Matcher:
         if found := ListChooser(pending.scope, path, lists).choose():
             return self._match_each(pending, path, lists, found)
         if len(counts) > 1 or max(counts) > _MAX_LISTED_ITEMS or not all(lists):
-            return Gap(f"no list of {self._source.name} gives its items")
+            gap = Gap(f"no list of {self._source.name} gives its items")
+            keys = [] if path else keys_of([item for items in lists for item in items])
+            return Each(("[]",), (), Fields(dict.fromkeys(keys, gap)), "") if keys else gap  # a document needs a map
         items: list[Node] = [Gap("")] * max(counts)
         for at in range(len(items)):
             self._match(pending, (*path, "[]"), [one[at] for one in lists], items, at)
@@ -143,13 +146,15 @@ class _Matcher:
         if found.is_single and is_line_name(found.keys[-1]):
             self.lines.add(found.keys)
         scope = self._enter(pending.scope, found)
-        positions = [at for items in lists for at in range(len(items))]
-        name = Name(("position",), "", ("line", "id"))
-        index = Column(expression=(Ref("index", scope.depth),), values=positions, name=name, is_derived=True)
-        item = self._match_map(_Pending(scope, index), (*path, "[]"), [item for items in lists for item in items])
+        indexes = _list_indexes(scope.depth, found)
+        item = self._match_map(_Pending(scope, indexes), (*path, "[]"), [item for items in lists for item in items])
+        expression = found.expression
+        if found.levels and any(indexes[-1].expression[0] in getattr(node, "expression", ()) for _, node in walk(item)):
+            # The flat list begins the expression. A filter or an order may follow it.
+            expression = (*found.levels.write(has_index=True), *expression[len(found.levels.write()) :])
         if path and "[]" not in path[_start_of_map(path, pending) :]:
             self._add_totals(pending, path, lists, item)
-        return Each(found.expression, found.by, item, found.keys[-1] if found.keys else "", found.doubt)
+        return Each(expression, found.by, item, found.keys[-1] if found.keys else "", found.doubt)
 
     def _enter(self, scope: Scope, found: Arrangement) -> Scope:
         """The scope of the items of a list."""
@@ -158,15 +163,13 @@ class _Matcher:
         reader, item = Reader(self._source, self._repeating), Ref("item", scope.depth + 1)
         if found.by:
             reader.read_group(Place(item, found.keys), items)
-        elif found.parents:
-            for at, (name, keys) in enumerate(reversed(found.parents)):
-                place = Place(item.with_steps(f".{name}"), keys, cost=min(at, 1) / 2)
-                reader.read_item(place, [one[name] for one in items])
+        elif found.levels:
+            _read_levels(reader, item, found.levels, items)
         elif any(isinstance(one, list) for one in items):
             reader.read(Place(item, found.keys), items)
         else:
             reader.read_item(Place(item, found.keys), items)
-        walked = [keys for _, keys in found.parents] or [found.keys]
+        walked = found.levels.keys if found.levels else [found.keys]
         inner = scope.enter(reader, parents, walked)
         for place, nodes, is_list in list(self._list_joins(inner, len(reader.columns), len(reader.lists))):
             reader.read_matches(place, nodes) if is_list else reader.read_item(place, nodes)
@@ -211,6 +214,26 @@ class _Matcher:
                 )
                 if isinstance(node, Gap):
                     pending.open_totals[expression[:1]] = field
+
+
+def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[FlatItem]) -> None:
+    """Reads the item of each level. The list of the next level only gives its totals."""
+    inner: Keys | None = None
+    for name, keys in reversed(list(zip(levels.names, levels.keys, strict=True))):
+        start = len(reader.columns)
+        place = Place(item.with_steps(f".{name}"), keys, cost=0.5 * bool(inner))
+        reader.read_item(place, [one.whole[name] for one in items])
+        reader.columns[start:] = [one for one in reader.columns[start:] if not inner or one.keys[: len(inner)] != inner]
+        inner = keys
+
+
+def _list_indexes(depth: int, found: Arrangement) -> list[Column]:
+    """The position of an item in its list; in a flat list also that within the level above."""
+    name = Name(("position",), "", ("line", "id"))
+    positions = {Ref("index", depth): [at for items in found.items for at in range(len(items))]}
+    if found.levels and not found.by:
+        positions[Ref("item", depth, (".index",))] = [item.index for items in found.items for item in items]
+    return [Column(expression=(ref,), values=values, name=name, is_derived=True) for ref, values in positions.items()]
 
 
 def _start_of_map(path: Keys, pending: _Pending) -> int:

@@ -43,7 +43,7 @@ _SYNONYMS: Final = (
 _MEANING: Final = {word: line.split()[0] for line in _SYNONYMS for word in line.split()}
 _WORD: Final = re.compile(r"[A-ZÄÖÜ]+(?![a-zäöüß])|[A-ZÄÖÜ]?[^\W\dA-ZÄÖÜ_]+")
 _FILLERS: Final = frozenset(("to", "of", "the", "is", "at", "rows", "body"))
-_HL7_QUALIFIERS: Final = {("OBX", "3", "1"), ("OBR", "4", "1"), ("NK1", "3", "1"), ("ROL", "3", "1")}
+_HL7_QUALIFIERS: Final = {("OBX", "3"), ("OBR", "4"), ("NK1", "3"), ("ROL", "3")}
 OFTEN_MISSING: Final = frozenset(("note", "phone", "mail", "middle", "suffix", "discount"))
 """Words of fields that senders leave out."""
 
@@ -84,6 +84,7 @@ class Name:
         names = _hl7_names(tuple(keys)) if form == "hl7" else keys
         parts = [words for name in names if (words := words_of(local_name(name) if form == "xml" else name))]
         self.own: Final[Words] = (parts[-1] if parts else frozenset()).union(*map(words_of, more))
+        self.spelled: Final[Words] = frozenset(word.lower() for name in names[-1:] for word in _WORD.findall(name))
         self.near: Final[Words] = self.own.union(*parts[-2:])
         self.all: Final[Words] = self.own.union(*parts)
 
@@ -123,7 +124,7 @@ def _hl7_names(keys: tuple[str, ...]) -> list[str]:
     start = max((at for at, key in enumerate(keys) if not key.isdigit()), default=0)
     path = keys[start:]
     field: Any = FIELDS.get("_".join(path[:2]))
-    if path in _HL7_QUALIFIERS:
+    if path[:2] in _HL7_QUALIFIERS and path[2:] in ((), ("1",)):
         return [path[0], "qualifier"]
     if field is None:
         return list(path[:1])

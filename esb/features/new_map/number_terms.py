@@ -14,17 +14,15 @@ from msgspec.structs import replace
 
 from esb.expressions.file_numbers import Mark
 from esb.features.new_map.expression import Ref, compose, literal, with_variables
+from esb.features.new_map.flat_lists import flatten
 from esb.features.new_map.names import Name
 from esb.features.new_map.scopes import (
     Column,
     Computed,
-    Keys,
     Place,
     Reader,
     Scope,
     SourceList,
-    as_items,
-    child_of,
     single_of,
 )
 from esb.features.new_map.terms import Term, Wanted
@@ -50,7 +48,8 @@ def read_numbers(column: Column, scope: Scope) -> Iterator[Term]:
         if values and None not in readings[at] and (at == 0 or readings[0] != readings[1]):
             is_plain = mark == "." and all(re.fullmatch(r"[-+ \d.]+\d", f" {text_of(value)}") for value in values)
             is_of_file = scope.source.format == "csv" and scope.source.decimal_mark == ","
-            is_implied = mark == "," if is_of_file else is_plain
+            is_unclear = "delimiter" in scope.source.options and not scope.source.decimal_mark
+            is_implied = mark == "," if is_of_file else is_plain and not (is_unclear and readings[0] != readings[1])
             template = "decimal({})" if is_implied else f'decimal({{}}, "{mark}")'
             yield Term.of(column).then(template, partial(_require_number, mark=mark), cost=0.1 + at)
 
@@ -86,18 +85,15 @@ class NumberShape:
         if is_exact:
             yield plain
         if self._wanted.needs_number:
-            if not is_exact and not (is_fixed and places > 1) and not (places == 2 and self._is_money):
+            is_cents = places <= 2 and self._wanted.name.has("amount", "price", "charge")
+            if not is_exact and not is_cents and not (is_fixed and places > 1):
                 yield term
-            for digits in dict.fromkeys((places, 2)):
+            for digits in dict.fromkeys((2, places) if is_cents else (places, 2)):
                 yield term.then("round({}, {})", partial(_round, places=digits), str(digits), cost=0.3)
             return
         if not is_fixed:
             yield self._format(term, min(self._places), max(places, 3))
         yield self._format(term, min(self._places), places)
-
-    @property
-    def _is_money(self) -> bool:
-        return self._wanted.name.has("amount", "price", "charge")
 
     def _format(self, term: Term, least: int, most: int) -> Term:
         texts = [text_of(value) for value in self._wanted.distinct]
@@ -124,20 +120,19 @@ class NumberShape:
 
 def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
     """The number of a column as the field writes it, also in another unit."""
-    for number in read_numbers(column, scope) if shape.numbers else ():
-        values = scope.probe(column)
-        is_whole = all(isinstance(value, str) and value.isdigit() and len(value) < 19 for value in values)
-        if is_whole and (wanted.name.has("id", "position") or not wanted.needs_number):
-            whole = Term.of(column).then("int({})", int, cost=0.05)
-            if wanted.needs_number or any(value.startswith("0") for value in values):
-                yield whole.then("string({})", str) if wanted.needs_text else whole
+    readings, values = list(read_numbers(column, scope)), scope.probe(column)
+    is_whole = all(isinstance(value, str) and value.isdigit() and len(value) < 19 for value in values)
+    is_position = is_whole and (column.name.has("position") or wanted.name.has("position"))
+    if is_position or (is_whole and not wanted.needs_number and any(value.startswith("0") for value in values)):
+        whole = Term.of(column).then("int({})", int, cost=0.05)
+        yield whole.then("string({})", str) if wanted.needs_text else whole
+        if is_position and wanted.name.has("position", "line", "id"):
+            yield from shape.write(whole.then("{} * 10", lambda number: number * 10))
+    for number in readings:
         yield from shape.write(number, is_exact=not wanted.has_fixed_places(scope.source))
-        if is_whole and column.name.has("position") and wanted.name.has("position", "line", "id"):
-            yield from shape.write(Term.of(column).then("int({}) * 10", lambda text: int(text) * 10))
-        for scale in () if column.is_derived else _SCALES:
-            for sign in "*/":
-                scaled = number.then(f"{{}} {sign} {scale}", partial(_apply, sign, Decimal(scale)), cost=1)
-                yield from shape.write(replace(scaled, needs=4), is_exact=False)
+    for number, scale, sign in product(() if column.is_derived else readings, _SCALES, "*/"):
+        scaled = number.then(f"{{}} {sign} {scale}", partial(_apply, sign, Decimal(scale)), cost=1)
+        yield from shape.write(replace(scaled, needs=4), is_exact=wanted.needs_number and scale != 60)
 
 
 def _apply(sign: str, right: Decimal, left: Any) -> Any:
@@ -295,25 +290,7 @@ def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Col
             yield total("{}.map(x, {}).sum()", term, partial(_reduce, sum, results), name, len(term.sources) - 1)
     for inner in reader.lists if level < 2 else ():
         if not inner.is_single and inner.cost < 0.2:
-            yield from _list_totals_of(flatten(found, inner, scope), scope, level + 1)
-
-
-def flatten(outer: SourceList, inner: SourceList, scope: Scope) -> SourceList:
-    """The items of a list in all items of another one."""
-    path = inner.keys[len(outer.keys) :]
-
-    def items_of(case: int) -> list[Any]:
-        return [found for item in outer.items[case] for found in items_at(item, path, scope)]
-
-    ref = outer.ref.with_steps(*["[*]"] * (outer.ref.steps[-1:] != ("[*]",)), *inner.ref.steps, "[*]")
-    return replace(outer, ref=ref, keys=inner.keys, items=Computed(cache(items_of)), is_single=False)
-
-
-def items_at(node: Any, path: Keys, scope: Scope) -> Sequence[Any]:
-    """The items of the list at a path."""
-    for key in path:
-        node = child_of(node, key, scope.source)
-    return as_items(node)
+            yield from _list_totals_of(flatten(found, inner, scope.source), scope, level + 1)
 
 
 def _results_of(term: Term, found: SourceList, scope: Scope, case: int) -> list[Any] | None:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from esb.features.new_map.suggestion import Suggestion
 
 NEW_PROJECT: Final = """\
-# What this bus does. Edit it, then `esb check`, `esb test`, `esb apply`. Every key: esb docs configuration.
+# The routes of this bus. Edit them, then `esb check`, `esb test`, `esb apply`. Every key: esb docs configuration.
 esb = 2
 
 [bus]

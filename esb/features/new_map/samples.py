@@ -69,7 +69,7 @@ class Side(Struct, frozen=True, kw_only=True):
     @property
     def text_key(self) -> str:
         """The key that has the value of a field if that field has parts too."""
-        return {"xml": "#text", "hl7": "1"}.get(self.format, "")
+        return "#text" if self.format == "xml" else "1" if self.format == "hl7" else ""
 
 
 def detect_format(name: str, content: bytes) -> str:
@@ -88,6 +88,9 @@ def read_side(samples: Sequence[Sample], make_codec: MakeCodec, *, is_wanted: bo
         _check_sample(sample, first)
     options = _find_options(samples, is_wanted)
     trees = [read_tree(sample, options, make_codec, is_wanted=is_wanted) for sample in samples]
+    for sample, tree in zip(samples, trees, strict=True):
+        if next(leaves_of(tree), None) is None:
+            raise UnusableSample(f"{sample.name} has no values")
     mark = find_decimal_mark(leaf for tree in trees for leaf in leaves_of(tree, 2000))
     return Side(format=first.format, name=first.name, trees=trees, options=options, decimal_mark=mark)
 
@@ -105,31 +108,29 @@ def _check_sample(sample: Sample, first: Sample) -> None:
 
 def read_tree(sample: Sample, options: Mapping[str, Any], make_codec: MakeCodec, *, is_wanted: bool) -> Any:
     """The tree of a sample, without the keys that are no fields. A wanted table is the list of its rows."""
+    limits = {"depth": MAX_LEVELS} if sample.format in ("xml", "json") else {}
     try:
-        tree = make_codec(sample.format, options).decode(sample.content).tree
+        tree = make_codec(sample.format, {**options, **limits}).decode(sample.content).tree
     except EsbError as error:
         raise UnusableSample(f"{sample.name} cannot be read as {sample.format}: {error.code} {error}") from error
     if sample.format == "hl7" and "messages" in tree:
         raise UnusableSample(f"{sample.name} has several messages or an envelope; give one message as the sample")
     if sample.format == "hl7" and is_wanted:
         tree["MSH"] = {key: value for key, value in tree["MSH"].items() if key not in ("1", "2")}
-    tree = _tidy(tree, sample, is_wanted, 0)
-    if next(leaves_of(tree), None) is None:
-        raise UnusableSample(f"{sample.name} has no values")
+    if sample.format == "hl7" or _DEFAULT_PREFIX in options.get("namespaces", ()):
+        tree = _tidy(tree, sample, is_wanted)
     return tree["rows"] if is_wanted and sample.format in ("csv", "xlsx") else tree
 
 
-def _tidy(tree: Any, sample: Sample, is_wanted: bool, level: int) -> Any:
-    if level > MAX_LEVELS:
-        raise UnusableSample(f"{sample.name} has over {MAX_LEVELS} levels")
+def _tidy(tree: Any, sample: Sample, is_wanted: bool) -> Any:
     is_hl7 = sample.format == "hl7"
     if isinstance(tree, list):
-        items = [_tidy(item, sample, is_wanted, level + 1) for item in tree]
+        items = [_tidy(item, sample, is_wanted) for item in tree]
         return items[0] if is_hl7 and is_wanted and len(items) == 1 else items
-    if not isinstance(tree, dict) or sample.format in ("csv", "xlsx"):
+    if not isinstance(tree, dict):
         return tree
     return {
-        key.removeprefix(f"{_DEFAULT_PREFIX}:"): _tidy(value, sample, is_wanted, level + 1)
+        key.removeprefix(f"{_DEFAULT_PREFIX}:"): _tidy(value, sample, is_wanted)
         for key, value in tree.items()
         if not (is_hl7 and (key in _HL7_NOTES or value == []))
     }

@@ -107,7 +107,9 @@ def as_items(node: Any) -> Sequence[Any]:
 def single_of(node: Any, path: Keys, source: Side) -> Any:
     """The single value at a path without lists."""
     for key in path:
-        node = child_of(node, key, source)
+        node = node.get(key, ABSENT) if isinstance(node, dict) else child_of(node, key, source)
+    if isinstance(node, str):
+        return node
     node = child_of(node, source.text_key, source) if isinstance(node, dict) and source.text_key else node
     return ABSENT if isinstance(node, (dict, list)) else node
 
@@ -163,9 +165,9 @@ class Reader:
         for at, column in enumerate(self.columns):
             if not is_uniform(groups, column.keys[len(place.keys) :], self._source):
                 self.columns[at] = replace(column, cost=column.cost + 2, doubt="taken from the first row of the group")
-        start = len(self.columns)
-        self._read_list(replace(place, ref=Ref("group", place.ref.depth)), groups)
-        self.columns[start:] = [column for column in self.columns[start:] if "group[0]" not in column.text]
+        group = replace(place, ref=Ref("group", place.ref.depth))
+        self._add_list(group, groups)
+        self._read_qualified(group, groups)
 
     def read_matches(self, place: Place, lists: Sequence[Sequence[Any]]) -> None:
         """Reads the items that a selector with a key gives."""
@@ -203,12 +205,18 @@ class Reader:
 
     def _read_list(self, place: Place, lists: Sequence[Sequence[Any]]) -> None:
         self._add_list(place, lists)
+        has_qualifier = self._read_qualified(place, lists)
+        longest = max(map(len, lists), default=0)
+        is_short = not place.doubt and longest <= _MAX_POSITIONS and len(lists) <= _PROBED_ITEMS
+        for position in range(min(longest, _MAX_POSITIONS if is_short else 1)):
+            self._read_position(place, lists, position, has_qualifier=has_qualifier)
+
+    def _read_qualified(self, place: Place, lists: Sequence[Sequence[Any]]) -> bool:
+        """Reads the items by their qualifiers, and returns whether they have one."""
         qualifiers = [] if place.doubt else self._find_qualifiers(place.keys, lists)
         for qualifier in qualifiers[:2]:
-            self._read_selected(place, lists, qualifier, qualifiers)
-        longest = max(map(len, lists), default=0)
-        for position in range(min(longest, 1 if place.doubt or longest > _MAX_POSITIONS else _MAX_POSITIONS)):
-            self._read_position(place, lists, position, has_qualifier=bool(qualifiers))
+            self._read_selected(place, lists, qualifier, qualifiers[0])
+        return bool(qualifiers)
 
     def _read_position(self, place: Place, lists: Sequence[Sequence[Any]], at: int, *, has_qualifier: bool) -> None:
         is_alone = all(len(items) <= 1 for items in lists)
@@ -232,23 +240,20 @@ class Reader:
 
     def _find_qualifiers(self, keys: Keys, lists: Sequence[Sequence[Any]]) -> list[Qualifier]:
         """The fields by which an item can be selected, the most probable first."""
-        if self._source.has_rows and len(lists[0]) > _MAX_QUALIFIER_VALUES:
+        if len(lists[0]) > 10 * _MAX_QUALIFIER_VALUES:
             return []
         items = list(islice((item for items in lists for item in items), _PROBED_ITEMS))
+        is_several = any(len(items) > 1 for items in lists)
+        is_segment = self._source.format == "hl7" and not keys[-1].isdigit()
         found = []
-        for at, path in enumerate(self._selector_paths(items)):
-            values = [value for item in items if has_value(value := single_of(item, path, self._source))]
-            name = Name((*keys, *path), self._source.format)
-            rank = max((_QUALIFIER_WORDS.get(word, 0) for word in name.own), default=0) + name.has(*_FLAG_WORDS) * 3
-            texts = set(map(text_of, values))
-            is_code = all(len(text) <= 30 for text in texts) and not name.has("position", "date", "amount", "quantity")
-            is_upper = all(len(text) <= 4 and text.isupper() for text in texts)
-            if is_code and (rank or is_upper) and 0 < len(texts) <= _MAX_QUALIFIER_VALUES:
-                is_shared = len(texts) == 1 and any(len(items) > 1 for items in lists)
-                is_segment = self._source.format == "hl7" and not keys[-1].isdigit()
-                is_sure = rank >= 4 or (rank >= 3 and len(path) == 1 and not is_segment)
-                if not is_shared and (is_sure or any(len(items) > 1 for items in lists)):
-                    found.append(Qualifier(path, rank + is_upper / 2 + (at == 0) / 2 - len(path) / 10))
+        for at, path in enumerate(paths := list(self._selector_paths(items))):
+            texts = {text_of(single_of(item, path, self._source)) for item in items} - {""}
+            rank = _rank_qualifier(Name((*keys, *path), self._source.format), texts, is_pair=len(paths) <= 3)
+            rank = 0 if self._source.has_rows and rank < 2 else rank  # rows are mostly records of one kind
+            is_sure = rank >= 4 or (rank >= 3 and len(path) == 1 and not is_segment)
+            if rank and (len(texts) > 1 if is_several else is_sure):
+                is_leading = at == 0 or path[-1].startswith("@")
+                found.append(Qualifier(path, rank + is_leading / 2 - len(path) / 10))
         return sorted(found, key=lambda qualifier: -qualifier.rank)
 
     def _selector_paths(self, items: Sequence[Any], above: Keys = ()) -> Iterator[Keys]:
@@ -262,9 +267,9 @@ class Reader:
                 yield from self._selector_paths(nodes, (*above, key))
 
     def _read_selected(
-        self, place: Place, lists: Sequence[Sequence[Any]], qualifier: Qualifier, all_qualifiers: Sequence[Qualifier]
+        self, place: Place, lists: Sequence[Sequence[Any]], qualifier: Qualifier, best: Qualifier
     ) -> None:
-        best, field = all_qualifiers[0], ".".join(qualifier.path)
+        field = ".".join(qualifier.path)
         is_clear = qualifier is best and best.rank > 1.3
         doubt = "" if is_clear else f"the samples do not show that {field} selects the item"
         grouped: list[dict[str, list[Any]]] = [{} for _ in lists]
@@ -274,7 +279,7 @@ class Reader:
         values = Counter(value for groups in grouped for value in groups if value.strip())
         for value in values if len(values) <= _MAX_QUALIFIER_VALUES else ():
             ref = place.ref.with_steps(_selector(field, value))
-            cost = place.cost + (0.3 if is_clear else 2.5)
+            cost = place.cost + (0.3 if is_clear else 1.8 if qualifier is best else 2.5)
             here = replace(place, ref=ref, cost=cost, doubt=doubt, labels=(*place.labels, value))
             matches = [groups.get(value, []) for groups in grouped]
             if any(len(items) > 1 for items in matches):
@@ -300,6 +305,23 @@ class Reader:
         return place
 
 
+def _rank_qualifier(name: Name, texts: set[str], *, is_pair: bool) -> float:
+    """Grows with the signs that a field is a qualifier; 0 if it is none. A name or an id is one only in a pair of a
+    key and a value."""
+    is_value = name.has("position", "date", "amount", "quantity", "price", "value", "country", "currency", "unit")
+    if not 0 < len(texts) <= _MAX_QUALIFIER_VALUES or max(map(len, texts)) > 60:
+        return 0
+    by_name = max(_QUALIFIER_WORDS.get(word, 0) for word in (*name.own, "")) + 3 * name.has(*_FLAG_WORDS)
+    if by_name >= 2:
+        return by_name - is_value / 2
+    is_words = all(re.fullmatch(r"[^\W\d]+([ .-][^\W\d]+)*", text) for text in texts)
+    is_short = all(re.fullmatch(r"[A-Z]{1,4}|[A-Z]{1,2}[0-9]|[0-9]{3}", text) for text in texts)
+    is_key = is_words and all(text[0].islower() or text.isupper() for text in texts)
+    if is_value or not (is_words or is_short):
+        return 0
+    return 1.1 if is_short or is_key or (by_name and is_pair) else 0.3 * by_name
+
+
 def _selector(field: str, value: str) -> str:
     return f"[{field}={value if re.fullmatch(r'[A-Z0-9]+|true|false', value) else literal(value)}]"
 
@@ -320,8 +342,11 @@ def is_uniform(lists: Sequence[Sequence[Any]], path: Keys, source: Side) -> bool
     """Whether all items of each list have the same value at a path."""
     for items in lists:
         first = single_of(items[0], path, source) if items else None
-        if first is ABSENT or any(single_of(item, path, source) != first for item in items):
+        if first is ABSENT:
             return False
+        for item in islice(items, 1, None):
+            if single_of(item, path, source) != first:
+                return False
     return True
 
 

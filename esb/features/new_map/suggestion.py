@@ -17,7 +17,7 @@ from esb.features.new_map.map_text import MapWriter, format_step
 from esb.features.new_map.marks import Mark as Mark
 from esb.features.new_map.marks import read_marks as read_marks
 from esb.features.new_map.matching import find_outline
-from esb.features.new_map.outline import Gap, Node, Rule, walk, with_gaps, without_lists
+from esb.features.new_map.outline import Each, Gap, Node, Rule, walk, with_gaps, without_lists
 from esb.features.new_map.samples import Sample as Sample
 from esb.features.new_map.samples import Side, make_read_step, make_write_step, read_side
 from esb.features.new_map.samples import UnusableSample as UnusableSample
@@ -87,7 +87,7 @@ def _attributes_option(source: Side, wanted: Side) -> dict[str, bool]:
 
 
 def _require_rule(outline: Node, source: Side, wanted: Side) -> None:
-    if not any(isinstance(node, Rule) for _, node in walk(outline)):
+    if not any(isinstance(node, (Rule, Each)) for _, node in walk(outline)):
         reason = next((node.reason for _, node in walk(outline) if isinstance(node, Gap)), "")
         raise UnusableSample(f"{wanted.name} has no field with a rule: {reason}. Both must show the same document")
 

@@ -47,7 +47,8 @@ class Wanted:
 
     @cached_property
     def evidence(self) -> float:
-        return weigh_evidence(self.distinct)
+        """Grows with the different values, and a little with the cases in which they change."""
+        return weigh_evidence(self.distinct) + (min(len(self.filled) / 3, 2) if len(self.distinct) > 1 else 0)
 
     @cached_property
     def needs_text(self) -> bool:
@@ -171,10 +172,9 @@ def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
     [default] = defaults.values()
     if has_value(default) and term.any_doubt:
         return None
-    guarded = with_default(term, default)
-    if has_value(default) and (len(cases) < 2 or len(wanted.distinct) < 2):
-        return guarded.doubted(f"{show(default)} is taken for the default")
-    return replace(guarded, cost=guarded.cost + has_value(default))
+    guarded = replace(with_default(term, default), cost=term.cost + has_value(default))
+    is_proven = not has_value(default) or (len(cases) > 1 and len(wanted.distinct) > 1)
+    return guarded if is_proven else guarded.doubted(f"{show(default)} is taken for the default")
 
 
 def _is_copied_blank(value: Any, wanted: Wanted, case: int) -> bool:

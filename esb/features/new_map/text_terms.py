@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
 from functools import partial
 from itertools import count, permutations
 from typing import Any, Final
@@ -16,7 +16,7 @@ from esb.features.new_map.expression import Expression, Ref, compose, join, lite
 from esb.features.new_map.names import Name
 from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, single_of
 from esb.features.new_map.terms import Term, Wanted, fit
-from esb.features.new_map.values import ABSENT, has_value, show, text_of
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, show, text_of
 
 _CASES: Final[dict[str, Callable[[str], str]]] = {"upper": str.upper, "lower": str.lower, "titleCase": str.title}
 _TRUTHS: Final = (
@@ -134,7 +134,9 @@ def list_parts(column: Column, wanted: Wanted) -> Iterator[Term]:
     fitting = [term for term in candidates if fit(term, wanted)]
     if fitting:
         is_sign_only = not any(sign.isalnum() for sign in whole.replace(part, "", 1))
-        yield fitting[0].doubted("" if is_sign_only or not fitting[1:] else f"{_spell_call(fitting[1])} fits too")
+        doubt = "" if is_sign_only or not fitting[1:] else f"{_spell_call(fitting[1])} fits too"
+        is_code = whole.isalpha() and len(part) <= 3
+        yield fitting[0].doubted(doubt or (f"{show(part)} can be a code, and no part of a text" if is_code else ""))
     yield from _list_removals(base, whole, part)
 
 
@@ -250,14 +252,26 @@ def list_joins(pieces: Sequence[Term], wanted: Wanted) -> Iterator[Term]:
         )  # fmt: skip
 
 
-def list_pieces(column: Column, text: str) -> Iterator[Term]:
-    """The forms in which a column can stand in a longer text."""
+def list_pieces(column: Column, own: str, text: str) -> Iterator[Term]:
+    """The forms in which a column can stand in a longer text. `own` is its value beside that text."""
     copy = Term.of(column)
     yield copy
     yield from (copy.then_text(f"{name}({{}})", change, cost=0.5) for name, change in _CASES.items())
     yield copy.then_text("left({}, 1)", lambda value: value[:1], cost=1.2)
     for digits in dict.fromkeys(re.findall(r"(?<!\d)0\d+", text)):
         yield from _list_paddings(copy, [digits])
+    if number := PLAIN_NUMBER.fullmatch(own.lstrip("0") or own):
+        for pattern in ("0.###", "0.00") if number[2] else ("0",):
+            yield copy.then("formatNumber({}, {})", partial(_format_plain, pattern), literal(pattern), cost=0.6)
+    elif sign := re.match(r"[^\w\s]+|\w+([-_/:])", own):
+        after = sign[1] or sign[0]
+        yield copy.then_text("after({}, {})", lambda value: value.partition(after)[2], literal(after), cost=1)
+
+
+def _format_plain(pattern: str, value: Any) -> str:
+    places = len(pattern.partition(".")[2])
+    text = f"{Decimal(text_of(value)).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP):f}"
+    return text.rstrip("0").rstrip(".") if "#" in pattern else text
 
 
 def list_position_pieces(index: Column, text: str) -> Iterator[Term]:

@@ -98,7 +98,7 @@ def _find_failed_field(lines: Sequence[Line], plan: ReplanResult, sample: Sample
 
 def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator[tuple[Keys, str]]:
     """The paths of single values and lists that differ. An empty list is the same as none."""
-    if got == wanted and not isinstance(got, (dict, list, int)):
+    if got == wanted and not isinstance(got, int):
         return
     if isinstance(got, list) or isinstance(wanted, list):
         gots, wanteds = as_items(got), as_items(wanted)

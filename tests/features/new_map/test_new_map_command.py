@@ -75,7 +75,7 @@ def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
         (PROJECT, NEW_MAP, "{", "w.json cannot be read as json: M210"),
         (PROJECT, NEW_MAP, " ", "w.json is empty"),
         (PROJECT, NEW_MAP, "[]", "w.json has no values"),
-        (PROJECT, NEW_MAP, '{"a":' * 50 + "1" + "}" * 50, "over 40 levels"),
+        (PROJECT, NEW_MAP, '{"a":' * 50 + "1" + "}" * 50, "w.json cannot be read as json: M214"),
         (PROJECT, NEW_MAP, json.dumps({f"a{at}": 1 for at in range(1001)}), "over 1,000 different fields"),
         (PROJECT, NEW_MAP, None, "w.json has over 10 MB"),
     ],

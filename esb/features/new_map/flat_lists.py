@@ -1,0 +1,87 @@
+"""Lists within lists as one flat list, whose items have the item of each level: the rows of a table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import pairwise
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.features.new_map.expression import Expression, compose, free_name
+from esb.features.new_map.names import singular, words_of
+from esb.features.new_map.samples import Side
+from esb.features.new_map.scopes import Computed, Keys, SourceList, as_items, child_of
+
+
+def flatten(outer: SourceList, inner: SourceList, source: Side) -> SourceList:
+    """The items of a list in all items of another one."""
+    path = inner.keys[len(outer.keys) :]
+
+    def items_of(case: int) -> list[Any]:
+        return [found for item in outer.items[case] for found in _items_at(item, path, source)]
+
+    ref = outer.ref.with_steps(*["[*]"] * (outer.ref.steps[-1:] != ("[*]",)), *inner.ref.steps, "[*]")
+    return replace(outer, ref=ref, keys=inner.keys, items=Computed(cache(items_of)), is_single=False)
+
+
+def _items_at(node: Any, path: Keys, source: Side) -> Sequence[Any]:
+    for key in path:
+        node = child_of(node, key, source)
+    return as_items(node)
+
+
+class FlatItem(dict[str, Any]):
+    """The item of each level by its name, without the list of the next level. `whole` has the items with those lists,
+    and `index` is the position of the innermost one."""
+
+    whole: dict[str, Any]
+    index: int
+
+
+class Levels:
+    """Lists within one another, from the outermost. Each is flattened over those before it."""
+
+    def __init__(self, lists: Sequence[SourceList], source: Side) -> None:
+        self._lists = lists
+        self._source = source
+        self._paths = [inner.keys[len(outer.keys) :] for outer, inner in pairwise(lists)]
+        self.keys: Final = [found.keys for found in lists]
+        self.names: Final[list[str]] = []
+        for keys in self.keys:
+            self.names.append(free_name(singular(keys[-1]) if keys and words_of(keys[-1]) else "record", self.names))
+
+    def list_items(self, case: int) -> list[FlatItem]:
+        return list(self._expand(self._lists[0].items[case], {}, {}))
+
+    def _expand(self, items: Sequence[Any], own: dict[str, Any], whole: dict[str, Any]) -> Iterator[FlatItem]:
+        name, path = self.names[len(own)], self._paths[len(own)] if len(own) < len(self._paths) else ()
+        for at, item in enumerate(items):
+            if path:
+                inner = _items_at(item, path, self._source)
+                yield from self._expand(inner, {**own, name: _without(item, path)}, {**whole, name: item})
+            else:
+                flat = FlatItem({**own, name: item})
+                flat.whole, flat.index = {**whole, name: item}, at
+                yield flat
+
+    def write(self, *, has_index: bool = False) -> Expression:
+        """The expression of the flat list. With `has_index` its items have the field `index` too."""
+        entries = [f'"{name}": {name}' for name in self.names] + ['"index": i'] * has_index
+        expression = compose("{}", "{" + ", ".join(entries) + "}")
+        for level in reversed(range(len(self._lists))):
+            steps = self._lists[level].ref.steps[len(self._lists[level - 1].ref.steps) :]
+            inner = self.names[level - 1] + "".join(step for step in steps if step != "[*]")
+            loop = "{}.transformList(i, {}, {})" if has_index else "{}.map({}, {})"
+            template = loop if level == len(self._paths) else "{}.map({}, {}).flatten()"
+            expression = compose(template, inner if level else self._lists[0].ref, self.names[level], expression)
+        return expression
+
+
+def _without(node: Any, path: Keys) -> Any:
+    """A copy of an object without the field at a path."""
+    if not isinstance(node, dict):
+        return node
+    others = {key: value for key, value in node.items() if key != path[0]}
+    return {**others, path[0]: _without(node[path[0]], path[1:])} if path[1:] and path[0] in node else others

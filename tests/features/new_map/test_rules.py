@@ -1,0 +1,170 @@
+"""Small pairs, each with one kind of rule or one coincidence. A second pair shows what the rule does elsewhere.
+
+A case has the sample, the wanted sample, a second document, its wanted result, and the paths that must be marked."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from support.suggested_maps import apply, list_wrong_paths, marks_of, suggest
+
+from esb.features.new_map import field_choice
+from esb.features.new_map.outline import Rule
+from esb.features.new_map.samples import detect_format
+
+MSH = "MSH|^~\\&|A|B|C|D|20260317101500||ADT^A01|M1|P|2.5\r"
+
+# Faults that tools have made when they inferred types, formats and shapes from samples.
+INFERENCE = {
+    "a code of digits stays a text": ("zip\n24103\n", '[{"zip":"24103"}]', "zip\n01067\n", '[{"zip":"01067"}]', ""),
+    "a whole number can get a fraction": ("n,m\n456,x\n", '[{"n":456}]', "n,m\n456.2,x\n", '[{"n":456.2}]', ""),
+    "a long number keeps its digits": ("<a><id>4711</id></a>", '{"id":4711}', "<a><id>99999999999999999999</id></a>", '{"id":99999999999999999999}', ""),
+    "a late row decides the type": ("a,b\n" + "17,x\n" * 300 + "007,x\n", "[" + '{"a":"17"},' * 300 + '{"a":"007"}]', "a,b\n01,x\n", '[{"a":"01"}]', ""),
+    "0 and 1 are numbers": ("id,qty\nA7,1\nB8,0\n", '[{"id":"A7","qty":1},{"id":"B8","qty":0}]', "id,qty\nC,3\n", '[{"id":"C","qty":3}]', ""),
+    "day and month can be swapped": ('{"d":"04/04/2026"}', '{"d":"2026-04-04"}', '{"d":"02/11/2026"}', '{"d":"2026-02-11"}', "d"),
+    "the wanted day shows the order": ('{"d":"3/1/2012"}', '{"d":"2012-03-01"}', '{"d":"12/25/2012"}', '{"d":"2012-12-25"}', ""),
+    "a month has a name": ('{"d":"15/Apr/2015"}', '{"d":"15. April 2015"}', '{"d":"03/Dec/2015"}', '{"d":"3. Dezember 2015"}', ""),
+    "a short year has a century": ('{"born":"18.08.26"}', '{"born":"1926-08-18"}', '{"born":"01.02.27"}', '{"born":"1927-02-01"}', "born"),
+    "commas in cells are no delimiter": ("a;b\n733480,00;[1, 2, 3]\n", '[{"a":733480.00,"b":"[1, 2, 3]"}]', "a;b\n1.234,5;x\n", '[{"a":1234.5,"b":"x"}]', ""),
+    "a pipe is a delimiter": ("a|b\nKiel, Nord|4711\n", '[{"a":"Kiel, Nord"}]', "a|b\nx|y\n", '[{"a":"x"}]', ""),
+    "a point can separate thousands": ("a;b\n1.234;x\n", '[{"a":1234}]', "a;b\n12.000,5;x\n", '[{"a":12000.5}]', ""),
+    "a single element is a list": ("<a><tag>red</tag></a>", '{"tags":["red"]}', "<a><tag>x</tag><tag>y</tag></a>", '{"tags":["x","y"]}', ""),
+    "an absent list has no item": ("<a><n>A7</n><v><x>471</x></v><v><x>815</x></v></a>", '{"n":"A7","v":[{"x":471},{"x":815}]}', "<a><n>B</n></a>", '{"n":"B","v":[]}', ""),
+    "an absent object leaves no empty one": ('[{"id":"A7","to":{"city":"Kiel"}},{"id":"B8"}]', '[{"id":"A7","s":{"c":"Kiel"}},{"id":"B8"}]', '[{"id":"C"}]', '[{"id":"C"}]', ""),
+    "null stays null": ('[{"id":"A7","n":null},{"id":"B8","n":"471"}]', '[{"id":"A7","n":null},{"id":"B8","n":471}]', '[{"id":"C","n":null}]', '[{"id":"C","n":null}]', ""),
+}  # fmt: skip
+
+COINCIDENCES = {
+    "equal addresses": ('{"bill":{"city":"Kiel"},"ship":{"city":"Kiel"}}', '{"town":"Kiel"}', '{"bill":{"city":"A"},"ship":{"city":"B"}}', '{"town":"B"}', "town"),
+    "equal parts of a joined text": ('{"a":"Kiel","b":"Kiel","z":"24103"}', '{"p":"24103 Kiel"}', '{"a":"A","b":"B","z":"1"}', '{"p":"1 B"}', "p"),
+    "a charge of 0": ('{"net":120.50,"freight":0}', '{"total":120.50}', '{"net":10,"freight":5}', '{"total":15}', "total"),
+    "a quantity of 1": ('{"qty":1,"price":19.95}', '{"value":19.95}', '{"qty":2,"price":5}', '{"value":10}', "value"),
+    "a constant that is a count": ('{"l":["ab","cd"]}', '{"version":2}', '{"l":["a"]}', '{"version":2}', "version"),
+    "a constant that is a flag": ('{"taxable":true}', '{"active":true}', '{"taxable":false}', '{"active":true}', "active"),
+    "a fixed cut or a separator": ('{"a":"ABCD-17"}', '{"b":"ABCD"}', '{"a":"ABCDEF-1"}', '{"b":"ABCD"}', "b"),
+    "the first or the last space": ('{"a":"Ina Vogt"}', '{"b":"Vogt"}', '{"a":"Anna Maria Berg"}', '{"b":"Berg"}', "b"),
+    "a position without a qualifier": ('{"l":[{"v":"Kiel"},{"v":"Bonn"}]}', '{"b":"Bonn"}', '{"l":[{"v":"A"},{"v":"B"},{"v":"C"}]}', '{"b":"C"}', "b"),
+    "the day of a time in UTC": ('{"t":"2026-03-17T10:00:00Z"}', '{"d":"2026-03-17"}', '{"t":"2026-03-17T23:30:00Z"}', '{"d":"2026-03-17"}', "d"),
+    "a code that looks like a position": ('[{"p":1,"e":"4006"},{"p":2,"e":"4017"}]', '[{"e":"4006","m":"M-100"},{"e":"4017","m":"M-200"}]', '[{"p":1,"e":"4017"}]', '[{"e":"4017","m":"M-200"}]', "m"),
+    "a sum of one line": ('{"l":[{"amount":19.95}],"paid":19.95}', '{"total":19.95}', '{"l":[{"amount":1},{"amount":2}],"paid":0}', '{"total":3}', "total"),
+    "groups by two fields": ("a,b,v\nX1,Y1,471\nX1,Y1,815\nX2,Y2,333\n", '[{"v":[471,815]},{"v":[333]}]', "a,b,v\nX,Y,1\nX,Z,2\n", '[{"v":[1]},{"v":[2]}]', "v"),
+    "a flag with one value": ('{"rush":"J"}', '{"rush":true}', '{"rush":"N"}', '{"rush":false}', "rush"),
+    "a code that was not changed": ('[{"unit":"KG"},{"unit":"PCE"}]', '[{"unit":"KG"},{"unit":"ST"}]', '[{"unit":"MTR"}]', '[{"unit":"M"}]', "unit"),
+    "a code that is the start of another": ('[{"c":"DEU"},{"c":"CHE"},{"c":"FRA"}]', '[{"c":"DE"},{"c":"CH"},{"c":"FR"}]', '[{"c":"AUT"}]', '[{"c":"AT"}]', "c"),
+    "a field of one line in the head": ('{"l":[{"id":"A71","d":"Kiel"},{"id":"B82","d":"Bonn"}]}', '{"d":"Kiel"}', '{"l":[{"id":"C","d":"Ulm"}]}', '{"d":"Ulm"}', "d"),
+    "rows that no list gives": ("k,jan,feb\nA7,471,815\nB8,95,333\n", "k,v\nA7,471\nA7,815\nB8,95\nB8,333\n", "k,jan,feb\nC,1,2\n", "k,v\nC,1\nC,2\n", "k v"),
+}  # fmt: skip
+
+RULES = {
+    "a day and a time": ('{"day":"20260317","time":"101542"}', '{"at":"2026-03-17T10:15:42+01:00"}', '{"day":"20260801","time":"000001"}', '{"at":"2026-08-01T00:00:01+02:00"}', ""),
+    "a time in UTC": ('{"at":"17.03.2026 10:15"}', '{"at":"2026-03-17T09:15:00Z"}', '{"at":"01.08.2026 00:30"}', '{"at":"2026-07-31T22:30:00Z"}', ""),
+    "a time as it is written": ('{"at":"2026-03-17T10:15:42-05:00"}', '{"at":"03/17/2026 10:15 AM"}', '{"at":"2026-08-01T23:30:00-07:00"}', '{"at":"08/01/2026 11:30 PM"}', ""),
+    "milliseconds": ('{"at":"2026-03-17T10:15:42Z"}', '{"ms":1773742542000}', '{"at":"1990-01-01T00:00:01Z"}', '{"ms":631152001000}', ""),
+    "a due day": ('{"day":"2026-03-17"}', '{"due":"31.03.2026"}', '{"day":"2026-12-25"}', '{"due":"08.01.2027"}', "due"),
+    "thousands": ('{"n":"1,234.50"}', '{"n":"1.234,50"}', '{"n":"7"}', '{"n":"7,00"}', ""),
+    "a minus at the end": ('{"n":"89.90-"}', '{"n":-89.90}', '{"n":"7.00"}', '{"n":7}', ""),
+    "cents with zeros": ('{"n":148.25}', "Cents,x\n0000014825,\n", '{"n":7}', "Cents,x\n0000000700,\n", "x"),
+    "a difference": ('{"gross":148.25,"tax":23.67}', '{"net":124.58}', '{"gross":10,"tax":1}', '{"net":9}', ""),
+    "a sum of products": ('{"l":[{"q":3,"p":4.25},{"q":7,"p":11.1}]}', '{"total":90.45}', '{"l":[{"q":2,"p":2}]}', '{"total":4}', ""),
+    "a sum of some items": ('{"l":[{"type":"IN","v":471},{"type":"OUT","v":95},{"type":"IN","v":815}]}', '{"in":1286}', '{"l":[{"type":"IN","v":1}]}', '{"in":1}', "in"),
+    "a sign by a code": ("v,dc\n14.25,C\n89.90,D\n", '[{"v":14.25},{"v":-89.90}]', "v,dc\n1.5,D\n", '[{"v":-1.5}]', ""),
+    "the first of two fields": ('[{"a":"Kiel"},{"b":"Bonn"},{"a":"Ulm"}]', '[{"c":"Kiel"},{"c":"Bonn"},{"c":"Ulm"}]', '[{"b":"X"}]', '[{"c":"X"}]', ""),
+    "a default": ('[{"a":"Kiel"},{"n":1},{"a":"Ulm"},{"n":2}]', '[{"c":"Kiel"},{"c":"n/a"},{"c":"Ulm"},{"c":"n/a"}]', '[{"n":3}]', '[{"c":"n/a"}]', ""),
+    "a note that is left out": ("<a><id>A71</id><note>ramp 3</note></a>", '{"id":"A71","note":"ramp 3"}', "<a><id>B</id></a>", '{"id":"B"}', ""),
+    "a name with a middle": ("f,m,l\nAnna,Maria,Berg\nTim,,Reuter\n", '[{"n":"Anna Maria Berg"},{"n":"Tim Reuter"}]', "f,m,l\nA,,B\n", '[{"n":"A B"}]', ""),
+    "a cut at a length": ('[{"t":"Hexagon bolt M8"},{"t":"Pin"},{"t":"Cable 3x1.5 grey"}]', '[{"t":"Hexagon bo"},{"t":"Pin"},{"t":"Cable 3x1."}]', '[{"t":"0123456789AB"}]', '[{"t":"0123456789"}]', ""),
+    "a house number": ('[{"s":"Salzweg 88"},{"s":"Am Hafen 11a"}]', '[{"s":"Salzweg","n":"88"},{"s":"Am Hafen","n":"11a"}]', '[{"s":"An der Au 7"}]', '[{"s":"An der Au","n":"7"}]', ""),
+    "a text without spaces": ('{"i":"DE02 1203 0000"}', '{"i":"DE0212030000"}', '{"i":"A B"}', '{"i":"AB"}', ""),
+    "a text as a list": ('{"t":"red|green|blue"}', '{"t":["red","green","blue"]}', '{"t":"a"}', '{"t":["a"]}', ""),
+    "a filter by a flag": ('[{"id":"A71","on":true},{"id":"B82","on":false},{"id":"C93","on":true}]', '[{"id":"A71"},{"id":"C93"}]', '[{"id":"D","on":false},{"id":"E","on":true}]', '[{"id":"E"}]', ""),
+    "sums of groups": ("region,v\nNorth,471\nSouth,95\nNorth,815\n", "Region,Sum,Count\nNorth,1286,2\nSouth,95,1\n", "region,v\nA,1\nA,2\nA,3\n", "Region,Sum,Count\nA,6,3\n", ""),
+    "the head of rows": ("no,sku\nA-901,BX-410\nA-901,KL-077\n", '{"no":"A-901","skus":["BX-410","KL-077"]}', "no,sku\nB,C\n", '{"no":"B","skus":["C"]}', ""),
+    "lines beside their heads": ('{"o":[{"id":"A71"},{"id":"B82"}],"l":[{"oId":"B82","s":"Pin"},{"oId":"A71","s":"Rope"},{"oId":"B82","s":"Sand"}]}', '[{"id":"A71","l":[{"s":"Rope"}]},{"id":"B82","l":[{"s":"Pin"},{"s":"Sand"}]}]', '{"o":[{"id":"C"}],"l":[{"oId":"X","s":"a"},{"oId":"C","s":"b"}]}', '[{"id":"C","l":[{"s":"b"}]}]', ""),
+    "a segment by its code": (f"{MSH}PID|1||X55^^^R^PI~4839^^^N^MR\rOBX|1|NM|HT||182\rOBX|2|NM|WT||79.5\r", '{"mrn":"4839","kg":79.5}', f"{MSH}PID|1||1^^^S^MR\rOBX|1|NM|WT||60\r", '{"mrn":"1","kg":60}', ""),
+    "a qualifier without a name": ("<m><D><C5><q2>137</q2><v>20260317</v></C5></D><D><C5><q2>171</q2><v>20260422</v></C5></D></m>", '{"d":"2026-04-22"}', "<m><D><C5><q2>171</q2><v>20270105</v></C5></D><D><C5><q2>137</q2><v>20261102</v></C5></D></m>", '{"d":"2027-01-05"}', ""),
+    "a qualifier in an attribute": ('<m><A for="billing"><c>Kiel</c></A><A for="goods"><c>Bonn</c></A></m>', '{"c":"Bonn"}', '<m><A for="goods"><c>X</c></A><A for="billing"><c>Y</c></A></m>', '{"c":"X"}', ""),
+    "groups within groups": ("order,box,sku\nA71,K1,Pin\nA71,K1,Rope\nA71,K2,Sand\nB82,K3,Wax\n", '[{"order":"A71","boxes":[{"box":"K1","skus":["Pin","Rope"]},{"box":"K2","skus":["Sand"]}]},{"order":"B82","boxes":[{"box":"K3","skus":["Wax"]}]}]', "order,box,sku\nC,K,a\nC,K,b\n", '[{"order":"C","boxes":[{"box":"K","skus":["a","b"]}]}]', ""),
+    "three levels as rows": ('<a><o n="A71"><b n="K11"><u>Pin</u><u>Rope</u></b><b n="K22"><u>Sand</u></b></o><o n="B82"><b n="K33"><u>Wax</u></b></o></a>', "o,b,u\nA71,K11,Pin\nA71,K11,Rope\nA71,K22,Sand\nB82,K33,Wax\n", '<a><o n="C"><b n="K"><u>x</u></b></o></a>', "o,b,u\nC,K,x\n", ""),
+    "one head as rows": ('{"o":[{"n":"A71","l":[{"s":"Pin"},{"s":"Rope"}]}]}', "n,s\nA71,Pin\nA71,Rope\n", '{"o":[{"n":"B","l":[{"s":"x"}]},{"n":"C","l":[{"s":"y"}]}]}', "n,s\nB,x\nC,y\n", ""),
+    "the position in a head as rows": ('{"o":[{"n":"A71","l":[{"s":"Pin"},{"s":"Rope"}]},{"n":"B82","l":[{"s":"Wax"}]}]}', "n,pos,s\nA71,1,Pin\nA71,2,Rope\nB82,1,Wax\n", '{"o":[{"n":"B","l":[{"s":"x"}]},{"n":"C","l":[{"s":"y"}]}]}', "n,pos,s\nB,1,x\nC,1,y\n", ""),
+    "the total of a head as rows": ('{"o":[{"n":"A71","l":[{"v":471},{"v":815}]},{"n":"B82","l":[{"v":95}]}]}', "n,v,total\nA71,471,1286\nA71,815,1286\nB82,95,95\n", '{"o":[{"n":"B","l":[{"v":1},{"v":2}]}]}', "n,v,total\nB,1,3\nB,2,3\n", ""),
+    "a quantity with its unit": ("<a><l><q>12.000</q><u>PCE</u></l><l><q>2.500</q><u>KGM</u></l></a>", '[{"t":"12 PCE"},{"t":"2.5 KGM"}]', "<a><l><q>100.000</q><u>M</u></l></a>", '[{"t":"100 M"}]', ""),
+    "a part in a joined text": ('[{"n":"#58213"},{"n":"#607"}]', '[{"n":"WEB-58213"},{"n":"WEB-607"}]', '[{"n":"#1"}]', '[{"n":"WEB-1"}]', ""),
+    "elements with attributes": ('<a><p c="EUR">4.25</p></a>', "<b><v>4.25</v><c>EUR</c></b>", '<a><p c="CHF">1</p></a>', "<b><v>1</v><c>CHF</c></b>", ""),
+    "one line on both sides": ("<o><Line><s>BX-410</s><q>125</q></Line></o>", "<r><Pos><a>BX-410</a><n>125</n></Pos></r>", "<o><Line><s>A</s><q>1</q></Line><Line><s>B</s><q>2</q></Line></o>", "<r><Pos><a>A</a><n>1</n></Pos><Pos><a>B</a><n>2</n></Pos></r>", ""),
+    "a code with a point in a table": ('[{"v":"1.10","n":4.25},{"v":"2.30","n":7.5}]', "v;n\n1.10;4,25\n2.30;7,5\n", '[{"v":"3.40","n":1.5}]', "v;n\n3.40;1,5\n", ""),
+}  # fmt: skip
+
+CASES = INFERENCE | COINCIDENCES | RULES
+
+
+def document(text: str) -> tuple[str, str]:
+    return detect_format("", text.encode()), text
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_a_rule_is_right_for_another_document_or_has_a_mark(name: str) -> None:
+    *texts, marked = CASES[name]
+    source, wanted, *other = map(document, texts)
+    suggestion = suggest((source, wanted))
+    assert set(marks_of(suggestion)) == set(marked.split()), suggestion.maps
+    assert list_wrong_paths(suggestion, other) <= set(marked.split()), suggestion.maps
+
+
+def test_texts_of_samples_stay_texts_in_keys_expressions_and_comments() -> None:
+    names = [
+        "a.b",
+        "let x",
+        "...",
+        "each",
+        "text",
+        "in",
+        "it's",
+        'say "x"',
+        "back\\slash",
+        "{}",
+        "two\nlines",
+        "# GAP x",
+        "ü\u2028",
+    ]
+    constant = "'''\"\"\"\\\n[route.x]\x7f {} body.a"
+    source = {name: f"value {at * 7919}" for at, name in enumerate(names, 1)}
+    source["l"] = [{"type": "a\"]'\n", "v": "Kiel"}, {"type": "b", "v": "Bonn"}]
+    wanted = {
+        "o": {name: source[name] for name in names},
+        "c": constant,
+        "j": f"{constant}Kiel",
+        "l": [constant, 7, True],
+    }
+    suggestion = suggest((("json", json.dumps(source)), ("json", json.dumps(wanted))))
+    assert json.loads(apply(suggestion, ("json", json.dumps(source)))) == wanted
+    assert set(marks_of(suggestion)) == {"c", "j", "l"}
+
+
+@pytest.mark.parametrize("rule", ['"other"', "body.missing", "no_function(1)"])
+def test_a_rule_that_the_planner_does_not_confirm_becomes_a_gap(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    choose = field_choice.FieldChooser.choose
+    monkeypatch.setattr(
+        field_choice.FieldChooser,
+        "choose",
+        lambda self, wanted: Rule((rule,)) if "b" in wanted.path else choose(self, wanted),
+    )
+    suggestion = suggest((document('{"a":"Kiel","b":"Bonn"}'),) * 2)
+    assert (marks_of(suggestion), json.loads(suggestion.results[0])) == ({"b": "GAP"}, {"a": "Kiel"})
+
+
+def test_a_code_gets_the_offer_of_a_lookup_with_its_candidates_and_rows() -> None:
+    source = '[{"sku":"BX-410","unit":"PCE"},{"sku":"FT-902","unit":"KGM"},{"sku":"KL-077","unit":"PCE"}]'
+    wanted = '[{"sku":"BX-410","uom":"ST"},{"sku":"FT-902","uom":"KG"},{"sku":"KL-077","uom":"ST"}]'
+    [offer] = suggest((document(source), document(wanted))).lookups
+    assert [key.source for key in offer.keys] == ["item.unit", "item.sku"]
+    assert (offer.keys[0].rule, offer.keys[0].rows) == (
+        """uom = 'lookup("m-uom", item.unit)'""",
+        [("PCE", "ST"), ("KGM", "KG")],
+    )
+
+
+def test_a_gap_keeps_its_column() -> None:
+    suggestion = suggest((document('[{"a":"Kiel"},{"a":"Bonn"}]'), document("x,a\r\nQ7,Kiel\r\nZ9,Bonn\r\n")))
+    assert suggestion.results == [b"x,a\r\n,Kiel\r\n,Bonn\r\n"]
