@@ -34,6 +34,8 @@ _PARTS: Final = ("%Y-%m", "%m/%Y", "%m.%Y", "%Y%m", "%Y/%m", "%B %Y", "%G-W%V", 
 _OTHER_ZONES: Final = ("America/New_York", "America/Chicago", "America/Los_Angeles", "Europe/London", "Europe/Berlin")
 _DATE_LIKE: Final = re.compile(r"(?=(.*\d){3})[\w ,./:+-]{4,45}")
 _ISO: Final = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?)?")
+_OFFSET: Final = re.compile(r"(?:(?<=\d{4})|(?<=:\d\d)|(?<=\.\d{3})) ?([+-]\d\d:?\d\d|Z)$")
+_EPOCH: Final = re.compile(r"[12]\d{9}(\d{3})?")
 _CLOCK: Final = re.compile(r"\d\d:?\d\d(:?\d\d)?")
 _YEARS: Final = range(1890, 2200)
 _MAX_SHIFT_DAYS: Final = 120
@@ -142,7 +144,7 @@ class DateTerms:
 
     def _write_all(self, reading: Term, formats: Sequence[Format], wanted: Wanted) -> Iterator[Term]:
         moment = next((found for case in wanted.probes if isinstance(found := reading.result(case), date)), None)
-        has_time = isinstance(moment, datetime)
+        has_time, first = isinstance(moment, datetime), text_of(_first(reading, wanted))
         for form in formats if moment else ():
             if form[0] in ("%s", "millis"):
                 yield from _write_epoch(reading, form[0], wanted) if has_time else ()
@@ -150,13 +152,17 @@ class DateTerms:
             if not has_time and form[0] in _TIMES:
                 continue
             term = self._write(reading, form, wanted, is_day=not has_time)
-            rivals = [self._write(reading, form, wanted, zone) for zone in ("UTC", *_OTHER_ZONES) if has_time]
-            yield term.doubted(self._doubt_zone(reading, rivals[0], wanted) if has_time else "")
-            yield from rivals[:1]
-            if has_time and len(reading.sources) == 1 and _ISO.fullmatch(text_of(_first(reading, wanted))):
+            if not has_time:
+                yield term
+                continue
+            rivals = [self._write(reading, form, wanted, "UTC")]
+            if len(reading.sources) == 1 and re.fullmatch(r"[-\d]{10}T[:\d]{8}\S*[+-]\d\d:\d\d", first):
                 as_written = Term.of(reading.sources[0]).then("left({}, 19)", lambda text: self._read_iso(text[:19]))
-                yield self._write(as_written, form, wanted)
-            yield from (rival.doubted("the time zone is not in the samples") for rival in rivals[1:])
+                rivals.append(self._write(as_written, form, wanted))
+            yield term.doubted(self._doubt_zone(reading, rivals, wanted))
+            yield from reversed(rivals)
+            for zone in _OTHER_ZONES:
+                yield self._write(reading, form, wanted, zone).doubted("the time zone is not in the samples")
 
     def _write(self, reading: Term, form: Format, wanted: Wanted, *zone: str, is_day: bool = False) -> Term:
         options = [*zone, *([form[1]] if form[1] != "en" else [])]
@@ -164,21 +170,20 @@ class DateTerms:
         term = reading.then("formatDate({}, {})", write, ", ".join(map(literal, [form[0], *options])))
         if form[0] == "%Y-%m-%d" and is_day and wanted.side.format != "hl7":
             term = replace(term, expression=reading.expression)
-        term = replace(term, needs=6 if form[0] in _PARTS else 3)
+        term = replace(term, needs=5 if form[0] in _PARTS and form[0].replace("%", "").isalpha() else 2)
         return term.then("int({})", int) if wanted.needs_number else term
 
-    def _doubt_zone(self, reading: Term, in_utc: Term, wanted: Wanted) -> str:
+    def _doubt_zone(self, reading: Term, rivals: Sequence[Term], wanted: Wanted) -> str:
         """A time of another zone can fall on two days. A sample near midnight shows which one is wanted."""
-        text = text_of(_first(reading, wanted))
-        offset = re.search(r"(?<=\d{4})[+-]\d\d:?\d\d$|(?<=:\d\d)[+-]\d\d:?\d\d$|Z$", text)
-        if offset is None and not reading.cost >= 0.5:
+        text, moment = text_of(_first(reading, wanted)), reading.result(wanted.probes[0])
+        offset = _OFFSET.search(text)
+        if not isinstance(moment, datetime) or (offset is None and not _EPOCH.fullmatch(text)):
             return ""
-        moment = reading.result(wanted.probes[0])
-        own = f"{moment.astimezone(self._zone):%z}" if isinstance(moment, datetime) else ""
-        is_local = offset is not None and offset[0].replace(":", "").replace("Z", "+0000") == own
-        if is_local or len(reading.sources) > 1 or str(self._zone) == "UTC" or fit(in_utc, wanted) is None:
+        written = "+0000" if offset is None else offset[1].replace(":", "").replace("Z", "+0000")
+        if written == f"{moment.astimezone(self._zone):%z}" or re.search("Z$|UTC|GMT", text_of(wanted.distinct[0])):
             return ""
-        return "" if "Z" in text_of(wanted.distinct[0]) else f"the day is taken in {self._zone}, and UTC fits too"
+        is_open = any(fit(rival, wanted) for rival in rivals)
+        return "the samples do not show in which time zone the day begins" if is_open else ""
 
     def list_pieces(self, wanted: Wanted) -> Iterator[Term]:
         """Days and years as parts of a text."""

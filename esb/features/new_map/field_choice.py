@@ -57,7 +57,7 @@ class FieldChooser:
         if not fitting:
             return self._choose_constant(wanted)
         best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
-        if not best.is_guarded and self._may_be_missing(best, wanted):
+        if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
             best = with_default(best, ABSENT)
         return Rule(best.expression, doubt, is_optional=best.is_guarded)
 
@@ -155,6 +155,8 @@ class FieldChooser:
             return term.keeps_missing and not term.takes_blanks
         names = term.sources[0].name.own | wanted.name.own
         is_field = len(term.sources) == 1 and not term.sources[0].is_derived and term.keeps_missing
+        if self._scope.source.format == "hl7":  # an empty field is absent there
+            return is_field and names.isdisjoint(("id", "qualifier")) and term.sources[0].keys[0] != "MSH"
         return is_field and not (term.is_copy and self._scope.source.has_rows) and not names.isdisjoint(OFTEN_MISSING)
 
     def _choose_constant(self, wanted: Wanted) -> Rule | Gap:
@@ -166,7 +168,8 @@ class FieldChooser:
         blank = {repr(value): value for value in wanted.values if not has_value(value)}
         if len(wanted.distinct) == 1 and len(blank) == 1 and (column := self._find_companion(wanted)):
             other = next(iter(blank.values()))
-            rule = compose("has({}) ? {} : {}", column.expression, literal(value), literal(other or None))
+            otherwise = literal(None if other is ABSENT else other)
+            rule = compose("has({}) ? {} : {}", column.expression, literal(value), otherwise)
             rule = compose("optional({})", rule) if other is ABSENT else rule
             return Rule(rule, f"{show(value)} is taken for a constant beside {column.text}", is_optional=True)
         return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
@@ -223,7 +226,7 @@ def _is_plausible(term: Term, wanted: Wanted) -> bool:
     """Whether a term is more probable than a constant. A short value has many explanations."""
     if len(wanted.distinct) > 1 or _resembles(term, wanted):
         return True
-    is_direct = term.total_cost < 1 and not term.sources[0].is_derived
+    is_direct = term.total_cost < 1 and (not term.sources[0].is_derived or text_of(wanted.distinct[0]) not in "01")
     return wanted.evidence >= min(term.needs, 5) or (is_direct and not wanted.name.has("version", "type"))
 
 
@@ -231,7 +234,8 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
     """Whether a term that fits too leaves the best one open. A detour does not, nor a field that means the same."""
     if other.sources == best.sources:
         return other.cost < best.cost + 0.3 and other.expression != best.expression
-    if set(other.sources) == set(best.sources):
+    fields = [{column for column in term.sources if not column.is_derived} for term in (other, best)]
+    if len(other.sources) == len(best.sources) > 1 and fields[0] == fields[1]:
         return False
     if other.doubt and not best.any_doubt and other.total_cost > best.total_cost:
         return False
@@ -252,7 +256,8 @@ def _gives_the_same(derived: Column, best: Column, wanted: Wanted) -> bool:
     if not derived.keys and derived.name.has("position"):
         return not best.is_derived and best.name.has("position", "id", "line")
     if best.is_derived:
-        is_same_list = best.name.own == derived.name.own and best.keys[-1:] == derived.keys[-1:]
+        is_count = best.name.has("quantity") and wanted.name.resembles(best.name) and not derived.name.has("quantity")
+        is_same_list = (is_count or best.name.own == derived.name.own) and best.keys[-1:] == derived.keys[-1:]
         return is_same_list or (wanted.evidence >= 4 and best.keys != derived.keys)
     return wanted.evidence >= 3 and wanted.name.likeness(best.name) >= wanted.name.likeness(derived.name) / 2
 

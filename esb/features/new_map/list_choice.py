@@ -40,6 +40,7 @@ class Arrangement(Struct, frozen=True, kw_only=True):
     is_single: bool = False
     is_text: bool = False
     """The items are the parts of a text."""
+    is_filtered: bool = False
 
 
 class ListChooser:
@@ -199,7 +200,7 @@ class ListChooser:
                     found.append(
                         replace(
                             source, expression=expression, items=items, cost=source.cost + 1 + cost,
-                            doubt=source.doubt or doubt,
+                            doubt=source.doubt or doubt, is_filtered=True,
                         )
                     )  # fmt: skip
         for one in found:
@@ -335,7 +336,8 @@ def _same(one: Arrangement, other: Arrangement) -> bool:
 
 def _same_groups(one: Arrangement, other: Arrangement) -> bool:
     pairs = zip(one.items, other.items, strict=True)
-    return all(len(left) == len(right) for lefts, rights in pairs for left, right in zip(lefts, rights, strict=True))
+    groups = (pair for lefts, rights in pairs for pair in zip(lefts, rights, strict=True))
+    return all(list(map(id, left)) == list(map(id, right)) for left, right in groups)
 
 
 def _through_lines(found: SourceList, scope: Scope) -> Ref:

@@ -113,7 +113,7 @@ class _Matcher:
             return None
         lists = [as_items(node) for node in nodes]
         found = ListChooser(scope, path, lists).choose() if any(lists) else None
-        if found is None or found.doubt or found.by or "filter(" in spell(found.expression):
+        if found is None or found.doubt or found.by or found.is_filtered:
             return None
         if found.is_single:
             return found if is_named and is_line_name(found.keys[-1]) else None
@@ -154,6 +154,8 @@ class _Matcher:
             expression = (*found.levels.write(has_index=True), *expression[len(found.levels.write()) :])
         if path and "[]" not in path[_start_of_map(path, pending) :]:
             self._add_totals(pending, path, lists, item)
+            if found.by or found.is_filtered:
+                pending.totals.append(_count_made(Ref("made", pending.scope.depth, made=path), lists, found.doubt))
         return Each(expression, found.by, item, found.keys[-1] if found.keys else "", found.doubt)
 
     def _enter(self, scope: Scope, found: Arrangement) -> Scope:
@@ -225,6 +227,12 @@ def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[Flat
         reader.read_item(place, [one.whole[name] for one in items])
         reader.columns[start:] = [one for one in reader.columns[start:] if not inner or one.keys[: len(inner)] != inner]
         inner = keys
+
+
+def _count_made(made: Ref, lists: Sequence[Sequence[Any]], doubt: str) -> Column:
+    """The number of items in a list that the map makes."""
+    name, size = Name(made.made, "", ("count", "id", "total")), compose("size({})", made)
+    return Column(expression=size, values=list(map(len, lists)), name=name, cost=0.4, doubt=doubt, is_derived=True)
 
 
 def _list_indexes(depth: int, found: Arrangement) -> list[Column]:

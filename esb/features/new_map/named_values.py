@@ -12,7 +12,7 @@ from esb.features.new_map.names import singular
 
 _LEAST_SAVING: Final = 24
 """The characters that a named value must save, beyond those of its own line."""
-_SELECTOR: Final = re.compile(r"\[[^\"=]+=(.*)\]", re.DOTALL)
+_SELECTOR: Final = re.compile(r"\[([^\"=]+)=(.*)\]", re.DOTALL)
 
 
 class Names:
@@ -96,7 +96,9 @@ def _wish_for(ref: Ref) -> str:
     """`partyBy` for `Party[@role=BY]`."""
     name = next((step for step in reversed(ref.steps) if step.startswith((".", '["'))), "record").strip('.["]')
     if selected := _SELECTOR.fullmatch(ref.steps[-1]):
-        return f"{singular(name)} {selected[1] if re.search('[A-Za-z]', selected[1]) else f'N{selected[1]}'}"
+        field, value = selected.groups()
+        name = field if re.search(r"\d", name) and field.isalpha() else singular(name)
+        return f"{name} {value}" if re.search("[A-Za-z]", value) else name + value
     if ref.steps[-1] == "[0]":
         return f"first {singular(name)}"
     return "".join(ref.steps[-2:]) if name.isdigit() else name

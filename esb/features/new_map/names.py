@@ -8,10 +8,10 @@ from functools import lru_cache
 from typing import Any, Final
 
 _SYNONYMS: Final = (
-    "quantity qty quant menge count units pieces pcs anzahl stk",
+    "quantity qty quant menge count cnt units pieces pcs anzahl stk",
     "price preis vprei rate cost each",
     "amount amt total sum net netto gross brutto betrag summe subtotal wert",
-    "id identifier identification no nr num number nummer key ref reference gln belnr",
+    "id identifier identification no nb nr num number nummer key ref reference gln belnr",
     "position pos posex seq sequence index idx rank",
     "line item entry row detail ntry zeile",
     "article sku material product ean gtin artikel matnr part",

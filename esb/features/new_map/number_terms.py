@@ -5,13 +5,14 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Iterator, Sequence
-from decimal import ROUND_HALF_UP, Decimal
+from decimal import Decimal
 from functools import cache, partial
 from itertools import combinations, islice, permutations, product
 from typing import Any, Final
 
 from msgspec.structs import replace
 
+from esb.expressions.conversions import round_half_up
 from esb.expressions.file_numbers import Mark
 from esb.features.new_map.expression import Ref, compose, literal, with_variables
 from esb.features.new_map.flat_lists import flatten
@@ -62,7 +63,7 @@ def _require_number(value: Any, mark: Mark) -> Decimal:
 
 
 def _round(number: Any, places: int) -> Decimal:
-    return Decimal(number).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP)
+    return round_half_up(Decimal(number), places)
 
 
 class NumberShape:
@@ -228,7 +229,7 @@ def _list_factors(operand: Term, shape: NumberShape, wanted: Wanted) -> Iterator
     if is_number(base) and base and wanted.evidence >= 4:
         factor = _round(shape.numbers[0] / base, 2).normalize()
         if 0 < factor < 3 and factor != 1 and (len(shape.numbers) > 1 or _round(base * factor, 2) == shape.numbers[0]):
-            term = operand.then(f"{{}} * {factor:f}", partial(_apply, "*", factor), cost=3)
+            term = operand.then(f"{{}} * {factor:f}", partial(_apply, "*", factor), cost=4.5)
             yield term.doubted("" if len(shape.numbers) > 2 else f"the factor {factor:f} is not in the samples")
 
 

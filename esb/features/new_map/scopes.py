@@ -373,7 +373,9 @@ class Scope:
 
         def is_visible(found: Column | SourceList) -> bool:
             is_below = any(found.keys[: len(keys)] == keys for keys in walked)
-            return not found.is_local and not is_below
+            is_element = isinstance(found, SourceList) and found.is_single
+            is_around = is_element and any(keys[: len(found.keys)] == found.keys for keys in walked)
+            return not (found.is_local or is_below or is_around)
 
         columns = [
             replace(column, values=_inherit(column.values, parents), cost=column.cost + 0.5)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import heapq
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from decimal import ROUND_HALF_UP, Decimal
+from decimal import Decimal
 from functools import partial
 from itertools import count, permutations
 from typing import Any, Final
 
 from msgspec.structs import replace
 
+from esb.expressions.conversions import round_half_up
 from esb.features.new_map.expression import Expression, Ref, compose, join, literal
 from esb.features.new_map.names import Name
 from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, single_of
@@ -270,7 +271,7 @@ def list_pieces(column: Column, own: str, text: str) -> Iterator[Term]:
 
 def _format_plain(pattern: str, value: Any) -> str:
     places = len(pattern.partition(".")[2])
-    text = f"{Decimal(text_of(value)).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP):f}"
+    text = f"{round_half_up(Decimal(text_of(value)), places):f}"
     return text.rstrip("0").rstrip(".") if "#" in pattern else text
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -21,7 +23,7 @@ from esb.errors import ConfigError
 from esb.features.new_map.map_text import Line
 from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
 from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
-from esb.features.new_map.values import ABSENT, has_value, show
+from esb.features.new_map.values import has_value, show
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
@@ -54,23 +56,43 @@ class Trial:
 
     def run(self, lines: Sequence[Line], steps: str) -> Outcome:
         """Raises UnusableSample for a failure that is not that of one rule."""
-        text = "".join(f"{line.text}\n" for line in [Line(f"esb = {LATEST_FORMAT}"), *lines]) + (
-            f'[bus]\ntime_zone = {format_value(self._time_zone)}\n[defaults]\nowner = "trial"\n'
-            f'[target.trial]\nmemory = "out"\n[route.trial]\nfrom = {{ memory = "in" }}\nto = ["trial"]\ndo = {steps}\n'
-        )
         try:
-            plans = asyncio.run(self._plan(text))
+            plans = self._plan_all(lines, steps)
         except ConfigError as error:
             paths = {number: line.path for number, line in enumerate(lines, 2) if line.path is not None}
             found = {paths[one.line]: one.message for one in error.problems if one.line in paths}
             if not found:
                 raise UnusableSample(f"no valid map is known for these samples: {error.problems[0].message}") from error
             return Outcome((), {path: f"its rule is not valid: {reason}" for path, reason in found.items()})
-        for sample, plan in zip(self._sources, plans, strict=True):
-            if not plan.deliveries:
-                return Outcome((), {_find_failed_field(lines, plan, sample): f"its rule fails: {plan.reason}"})
+        if failed := next((plan for plan in plans if not plan.deliveries), None):
+            return Outcome((), {self._find_failed_field(lines, steps, failed): f"its rule fails: {failed.reason}"})
         results = [plan.content(plan.deliveries[0]) for plan in plans]
         return Outcome(results, dict(self._compare(results)))
+
+    def _find_failed_field(self, lines: Sequence[Line], steps: str, failed: ReplanResult) -> Keys:
+        """The field that the error names. Else the first field with which the maps fail in that way."""
+        places = {error.place for error in failed.decision.errors}
+        paths = list(dict.fromkeys(line.path for line in lines if line.path is not None and line.place))
+        for line in lines:
+            if line.path is not None and line.place in places:
+                return line.path
+
+        def fails(count: int) -> bool:
+            later = set(paths[count:])
+            shorter = [line for line in lines if not line.place or line.path not in later]
+            return any(plan.reason == failed.reason for plan in self._plan_all(shorter, steps))
+
+        with suppress(ConfigError):
+            if count := bisect_left(range(len(paths)), True, key=fails):
+                return paths[count - 1]
+        raise UnusableSample(f"no map is known that takes {self._sources[0].name}: {failed.reason}")
+
+    def _plan_all(self, lines: Sequence[Line], steps: str) -> list[ReplanResult]:
+        text = "".join(f"{line.text}\n" for line in [Line(f"esb = {LATEST_FORMAT}"), *lines]) + (
+            f'[bus]\ntime_zone = {format_value(self._time_zone)}\n[defaults]\nowner = "trial"\n'
+            f'[target.trial]\nmemory = "out"\n[route.trial]\nfrom = {{ memory = "in" }}\nto = ["trial"]\ndo = {steps}\n'
+        )
+        return asyncio.run(self._plan(text))
 
     async def _plan(self, text: str) -> list[ReplanResult]:
         clock = SystemClock()
@@ -86,14 +108,6 @@ class Trial:
             yield from _list_differences(
                 read_tree(sample, wanted.options, make_codec, is_wanted=True), tree, (), wanted
             )
-
-
-def _find_failed_field(lines: Sequence[Line], plan: ReplanResult, sample: Sample) -> Keys:
-    places = {error.place for error in plan.decision.errors}
-    for line in lines:
-        if line.path is not None and line.place in places:
-            return line.path
-    raise UnusableSample(f"no map is known that takes {sample.name}: {plan.reason}")
 
 
 def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator[tuple[Keys, str]]:
@@ -115,4 +129,4 @@ def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator
     elif has_value(got) or has_value(wanted) or side.format in ("json", "xml"):
         is_same = got == wanted and isinstance(got, bool) == isinstance(wanted, bool)
         if not is_same:
-            yield path, f"its rule gives {'nothing' if got is ABSENT else show(got)}, not {show(wanted)}"
+            yield path, f"its rule gives {show(got)}, not {show(wanted)}"

@@ -42,7 +42,7 @@ def text_of(value: Any) -> str:
 
 def show(value: Any) -> str:
     """A value for the reason of a mark."""
-    return quoted(value, 40) if isinstance(value, str) else text_of(value) or "null"
+    return quoted(value, 40) if isinstance(value, str) else "nothing" if value is ABSENT else text_of(value) or "null"
 
 
 def number_of(value: Any, mark: Mark = ".") -> Decimal | None:

@@ -49,6 +49,7 @@ COINCIDENCES = {
     "a code that looks like a position": ('[{"p":1,"e":"4006"},{"p":2,"e":"4017"}]', '[{"e":"4006","m":"M-100"},{"e":"4017","m":"M-200"}]', '[{"p":1,"e":"4017"}]', '[{"e":"4017","m":"M-200"}]', "m"),
     "a sum of one line": ('{"l":[{"amount":19.95}],"paid":19.95}', '{"total":19.95}', '{"l":[{"amount":1},{"amount":2}],"paid":0}', '{"total":3}', "total"),
     "groups by two fields": ("a,b,v\nX1,Y1,471\nX1,Y1,815\nX2,Y2,333\n", '[{"v":[471,815]},{"v":[333]}]', "a,b,v\nX,Y,1\nX,Z,2\n", '[{"v":[1]},{"v":[2]}]', "v"),
+    "a constant beside a field": ('[{"id":"A71","tel":"4471"},{"id":"B82"}]', '[{"id":"A71","c":{"use":"home","v":"4471"}},{"id":"B82"}]', '[{"id":"C"}]', '[{"id":"C"}]', "c.use"),
     "a flag with one value": ('{"rush":"J"}', '{"rush":true}', '{"rush":"N"}', '{"rush":false}', "rush"),
     "a code that was not changed": ('[{"unit":"KG"},{"unit":"PCE"}]', '[{"unit":"KG"},{"unit":"ST"}]', '[{"unit":"MTR"}]', '[{"unit":"M"}]', "unit"),
     "a code that is the start of another": ('[{"c":"DEU"},{"c":"CHE"},{"c":"FRA"}]', '[{"c":"DE"},{"c":"CH"},{"c":"FR"}]', '[{"c":"AUT"}]', '[{"c":"AT"}]', "c"),
@@ -79,6 +80,8 @@ RULES = {
     "a text as a list": ('{"t":"red|green|blue"}', '{"t":["red","green","blue"]}', '{"t":"a"}', '{"t":["a"]}', ""),
     "a filter by a flag": ('[{"id":"A71","on":true},{"id":"B82","on":false},{"id":"C93","on":true}]', '[{"id":"A71"},{"id":"C93"}]', '[{"id":"D","on":false},{"id":"E","on":true}]', '[{"id":"E"}]', ""),
     "sums of groups": ("region,v\nNorth,471\nSouth,95\nNorth,815\n", "Region,Sum,Count\nNorth,1286,2\nSouth,95,1\n", "region,v\nA,1\nA,2\nA,3\n", "Region,Sum,Count\nA,6,3\n", ""),
+    "the number of groups": ("no,v\nA71,471\nA71,815\nB82,95\n", '{"count":2,"l":[{"no":"A71","sum":1286},{"no":"B82","sum":95}]}', "no,v\nC,1\nC,2\n", '{"count":1,"l":[{"no":"C","sum":3}]}', ""),
+    "an empty field of HL7": (f"{MSH}PID|1||4839||Okafor\r", "id,name\n4839,Okafor\n", f"{MSH}PID|1||7\r", "id,name\n7,\n", ""),
     "the head of rows": ("no,sku\nA-901,BX-410\nA-901,KL-077\n", '{"no":"A-901","skus":["BX-410","KL-077"]}', "no,sku\nB,C\n", '{"no":"B","skus":["C"]}', ""),
     "lines beside their heads": ('{"o":[{"id":"A71"},{"id":"B82"}],"l":[{"oId":"B82","s":"Pin"},{"oId":"A71","s":"Rope"},{"oId":"B82","s":"Sand"}]}', '[{"id":"A71","l":[{"s":"Rope"}]},{"id":"B82","l":[{"s":"Pin"},{"s":"Sand"}]}]', '{"o":[{"id":"C"}],"l":[{"oId":"X","s":"a"},{"oId":"C","s":"b"}]}', '[{"id":"C","l":[{"s":"b"}]}]', ""),
     "a segment by its code": (f"{MSH}PID|1||X55^^^R^PI~4839^^^N^MR\rOBX|1|NM|HT||182\rOBX|2|NM|WT||79.5\r", '{"mrn":"4839","kg":79.5}', f"{MSH}PID|1||1^^^S^MR\rOBX|1|NM|WT||60\r", '{"mrn":"1","kg":60}', ""),
@@ -91,6 +94,7 @@ RULES = {
     "the total of a head as rows": ('{"o":[{"n":"A71","l":[{"v":471},{"v":815}]},{"n":"B82","l":[{"v":95}]}]}', "n,v,total\nA71,471,1286\nA71,815,1286\nB82,95,95\n", '{"o":[{"n":"B","l":[{"v":1},{"v":2}]}]}', "n,v,total\nB,1,3\nB,2,3\n", ""),
     "a quantity with its unit": ("<a><l><q>12.000</q><u>PCE</u></l><l><q>2.500</q><u>KGM</u></l></a>", '[{"t":"12 PCE"},{"t":"2.5 KGM"}]', "<a><l><q>100.000</q><u>M</u></l></a>", '[{"t":"100 M"}]', ""),
     "a part in a joined text": ('[{"n":"#58213"},{"n":"#607"}]', '[{"n":"WEB-58213"},{"n":"WEB-607"}]', '[{"n":"#1"}]', '[{"n":"WEB-1"}]', ""),
+    "a component as a list": (f"{MSH}PID|1||4839||Okafor^Jana\r", '{"name":[{"family":"Okafor","given":["Jana"]}]}', f"{MSH}PID|1||7||A^B~C^D\r", '{"name":[{"family":"A","given":["B"]},{"family":"C","given":["D"]}]}', ""),
     "elements with attributes": ('<a><p c="EUR">4.25</p></a>', "<b><v>4.25</v><c>EUR</c></b>", '<a><p c="CHF">1</p></a>', "<b><v>1</v><c>CHF</c></b>", ""),
     "one line on both sides": ("<o><Line><s>BX-410</s><q>125</q></Line></o>", "<r><Pos><a>BX-410</a><n>125</n></Pos></r>", "<o><Line><s>A</s><q>1</q></Line><Line><s>B</s><q>2</q></Line></o>", "<r><Pos><a>A</a><n>1</n></Pos><Pos><a>B</a><n>2</n></Pos></r>", ""),
     "a code with a point in a table": ('[{"v":"1.10","n":4.25},{"v":"2.30","n":7.5}]', "v;n\n1.10;4,25\n2.30;7,5\n", '[{"v":"3.40","n":1.5}]', "v;n\n3.40;1,5\n", ""),
@@ -142,7 +146,7 @@ def test_texts_of_samples_stay_texts_in_keys_expressions_and_comments() -> None:
     assert set(marks_of(suggestion)) == {"c", "j", "l"}
 
 
-@pytest.mark.parametrize("rule", ['"other"', "body.missing", "no_function(1)"])
+@pytest.mark.parametrize("rule", ['"other"', "body.missing", "no_function(1)", "[1].map(x, optional(body.a))"])
 def test_a_rule_that_the_planner_does_not_confirm_becomes_a_gap(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     choose = field_choice.FieldChooser.choose
     monkeypatch.setattr(
