@@ -68,7 +68,7 @@ def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: P
     except UnusableSample as error:
         raise CommandError(f"{printable(str(error))}\nnothing was written", 2) from error
     files = list_files(config, name, pairs, suggestion)
-    _write_files(config, registry, files)
+    _write_files(config, registry, files, config.folder / "in" / name)
     old_lines = config.file_texts[config.file.name].rstrip().count("\n") + 1
     marks = [mark for mark in read_marks(files[config.file].decode()) if mark.line > old_lines]
     response = {
@@ -103,7 +103,7 @@ def _read_sample(path: Path) -> Sample:
     return Sample(content, detect_format(path.name, content), click.format_filename(path.name))
 
 
-def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes]) -> None:
+def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes], inbox: Path) -> None:
     """Writes the configuration last, and only if it is valid. Otherwise the new files are removed again."""
     others = [path for path in files if path != config.file]
     texts = {**config.file_texts, config.file.name: files[config.file].decode()}
@@ -112,6 +112,7 @@ def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes]
             path.parent.mkdir(parents=True, exist_ok=True)
             write_whole(path, files[path])
         load(config.file, registry, text_overrides=texts)
+        inbox.mkdir(parents=True, exist_ok=True)
         write_whole(config.file.resolve(), files[config.file])
     except (ConfigError, OSError) as error:
         for path in others:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from itertools import product
 from typing import Any, Final
 
@@ -21,6 +21,7 @@ from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.message.dates.date_format import parse_format
 from esb.message.dates.names import LANGUAGES
 from esb.message.dates.reading import read_date
+from esb.message.dates.writing import write_date
 
 _DAYS: Final = (
     "%Y-%m-%d", "%Y%m%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y", "%Y/%m/%d", "%Y.%m.%d", "%d%m%Y",
@@ -137,7 +138,11 @@ class DateTerms:
     def list_terms(self, wanted: Wanted) -> Iterator[Term]:
         """The readings that give the wanted values in some format."""
         formats = _find_wanted_formats(wanted) if self.readings else []
+        digits = {int(run) for run in re.findall(r"(?=(\d\d?))", text_of(wanted.distinct[0]))} if formats else set()
         for reading in self.readings if formats else ():
+            day = reading.result(wanted.probes[0])
+            if type(day) is date and formats[0][0] in _DAYS and day.day not in digits:
+                continue
             found = next(filter(None, (fit(term, wanted) for term in self._write_all(reading, formats, wanted))), None)
             if found is not None:
                 yield found
@@ -236,6 +241,15 @@ def _without_same_meaning(formats: Sequence[Format]) -> list[Format]:
     return list(meanings.values())
 
 
+def _shape_of(text: str) -> str:
+    return re.sub(r"[^\W\d]+", "a", re.sub(r"\d", "0", text[:40]))
+
+
+@cache
+def _shape_of_format(form: str) -> str:
+    return _shape_of(write_date(datetime(2000, 1, 1, tzinfo=UTC), parse_format(form), UTC))
+
+
 def _find_wanted_formats(wanted: Wanted) -> list[Format]:
     """The formats that may have written the values, those with leading zeros first."""
     text = text_of(wanted.distinct[0])
@@ -243,6 +257,6 @@ def _find_wanted_formats(wanted: Wanted) -> list[Format]:
     short = [(re.sub(r"%([dmI])", r"%-\1", form), language) for form, language in whole if not text.isdigit()]
     hours = [(form.replace("%I", "%-I"), language) for form, language in whole if "%I" in form]
     named = [(form.replace("%d", "%-d"), language) for form, language in whole if "%b" in form.lower()]
-    parts = [(form, "en") for form in _PARTS if _DATE_LIKE.fullmatch(text) and len(text) <= 15]
+    parts = [(form, "en") for form in _PARTS if _shape_of(text) == _shape_of_format(form)]
     epoch = [({10: "%s", 13: "millis"}[len(text)], "en")] if text.isdigit() and len(text) in (10, 13) else []
     return list(dict.fromkeys([*(named if not text.startswith("0") else []), *whole, *short, *hours, *parts, *epoch]))

@@ -6,7 +6,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import tzinfo
 from functools import cached_property
 from itertools import chain, islice
+from math import log10
 from typing import Final
+
+from msgspec.structs import replace
 
 from esb.features.new_map import number_terms as numbers
 from esb.features.new_map import text_terms as texts
@@ -49,8 +52,11 @@ class FieldChooser:
             return self._choose_blank(wanted)
         shape, related = numbers.NumberShape(wanted), self._find_related(wanted)
         fitting = _fit_all(self._list_simple(wanted, shape, related), wanted)
+        if not any(_is_written_position(term) for term in fitting):
+            positions = (term for index in self._indexes for term in numbers.list_positions(wanted, shape, index))
+            fitting += _fit_all(positions, wanted)
         fitting += self._dates.list_terms(wanted)
-        if not fitting or self._find_doubt(fitting, wanted) or self._neutral_operand(fitting, wanted):
+        if not fitting or self._find_doubt(fitting, wanted):
             further = _fit_all(self._list_further(wanted, shape, related), wanted)
             fitting += [term for term in further if not fitting or wanted.evidence >= term.needs]
         fitting = [term for term in fitting if _is_plausible(term, wanted)]
@@ -86,14 +92,15 @@ class FieldChooser:
         )
         for column in dict.fromkeys([*related, *rounded, *self._totals]) if shape.numbers else ():
             yield from numbers.list_conversions(column, wanted, shape, self._scope)
-        for index in self._indexes:
-            yield from numbers.list_positions(wanted, shape, self._scope, index)
         for column in self._scope.columns if texts.find_truths(wanted.distinct) else ():
             yield from texts.list_truths(column, wanted, self._scope)
 
     def _list_further(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
         yield from texts.list_alternatives(related, wanted)
-        yield from numbers.list_calculations(wanted, shape, self._scope, self._operands)
+        for term in numbers.list_calculations(wanted, shape, self._scope, self._operands):
+            # Among many calculations one fits by chance sooner.
+            chance = len(term.sources) * log10(len(self._operands)) - 1
+            yield replace(term, needs=term.needs + max(chance, 0)) if term.needs else term
         yield from self._dates.list_shifts(wanted)
         for column in related:
             yield from texts.list_parts(column, wanted)
@@ -172,7 +179,17 @@ class FieldChooser:
             rule = compose("has({}) ? {} : {}", column.expression, literal(value), otherwise)
             rule = compose("optional({})", rule) if other is ABSENT else rule
             return Rule(rule, f"{show(value)} is taken for a constant beside {column.text}", is_optional=True)
-        return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
+        reason = f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}"
+        return Gap(self._describe_near_miss(wanted) or reason, codes)
+
+    def _describe_near_miss(self, wanted: Wanted) -> str:
+        """Names a field that has most of the values. The samples may differ by a typing error."""
+        for column in self._find_related(wanted):
+            misses = [case for case in wanted.filled if text_of(column.values[case]) != text_of(wanted.values[case])]
+            if misses and 2 * len(misses) < len(wanted.filled):
+                own, value = column.values[misses[0]], wanted.values[misses[0]]
+                return f"{column.text} has most of its values, but {show(own)} where {show(value)} is wanted"
+        return ""
 
     def _find_companion(self, wanted: Wanted) -> Column | None:
         """A column that has a value in just the cases in which the field has one."""
@@ -193,6 +210,12 @@ class FieldChooser:
 
 def _plain(wanted: Wanted) -> Iterator[object]:
     return (value.replace(",", "") if isinstance(value, str) else value for value in wanted.distinct)
+
+
+def _is_written_position(term: Term) -> bool:
+    """Whether the sender numbers its items, so that they need not be counted."""
+    column = term.sources[0]
+    return not column.is_derived and column.cost < 0.5 and column.name.has("position", "id", "line")
 
 
 def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
@@ -252,9 +275,9 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
 
 
 def _gives_the_same(derived: Column, best: Column, wanted: Wanted) -> bool:
-    """Whether a position or a total is one that the sender has written too, or that another list gives too."""
+    """Whether a total is one that the sender has written too, or that another list gives too."""
     if not derived.keys and derived.name.has("position"):
-        return not best.is_derived and best.name.has("position", "id", "line")
+        return False
     if best.is_derived:
         is_count = best.name.has("quantity") and wanted.name.resembles(best.name) and not derived.name.has("quantity")
         is_same_list = (is_count or best.name.own == derived.name.own) and best.keys[-1:] == derived.keys[-1:]

@@ -153,8 +153,8 @@ class _FieldWriter:
         objects = [child for child in node.fields.values() if isinstance(child, Fields) and not _is_gap(child)]
         longest = max(len(".".join(field_path(path))) for path, _ in _list_fields(node, ()))
         if len(objects) == len(node.fields) and (len(objects) == 1 or longest > _LONG_KEY_CHARS):
-            for key, child in zip(node.fields, objects, strict=True):
-                yield from self.write_sections((*keys, key), child)
+            for key, inner in zip(node.fields, objects, strict=True):
+                yield from self.write_sections((*keys, key), inner)
             return
         if keys:
             yield from (Line(""), Line(f"[map.{self._name}.{_format_keys(keys)}]"))
@@ -194,7 +194,7 @@ class _FieldWriter:
     def _write_value(self, node: Node, path: Keys) -> str:
         if isinstance(node, Rule) and isinstance(node.constant, str):
             return f"{{ text = {format_value(node.constant)} }}"
-        if isinstance(node, Rule) and isinstance(node.constant, (int, Decimal)) and abs(node.constant) < 2**63:
+        if isinstance(node, Rule) and isinstance(node.constant, (int, Decimal)) and -(2**63) < node.constant < 2**63:
             return f"{node.constant:f}" if isinstance(node.constant, Decimal) else format_value(node.constant)
         if isinstance(node, Each) and isinstance(node.item, Fields) and path not in self._made:
             return self._writer.write_each(node, path, self._names)

@@ -256,7 +256,7 @@ def _find_matches(lists: Any, key: str, column: Column, scope: Scope) -> list[li
     for case in range(scope.size):
         items = lists[case]
         if id(items) not in indexes:
-            indexes[id(items)] = index = {}
+            index = indexes.setdefault(id(items), {})
             for item in items:
                 index.setdefault(text_of(single_of(item, (key,), scope.source)), []).append(item)
         matches.append(indexes[id(items)].get(text_of(column.values[case]), []))

@@ -77,9 +77,16 @@ class NumberShape:
         self.numbers: Final = [] if None in numbers else [number for number in numbers if number is not None]
         self._places = {places_of(number) for number in self.numbers}
 
+    def is_near(self, term: Term, change: Callable[[Any], Any] = Decimal) -> bool:
+        """Whether rounding can make the first value of a term's result. This spares most terms their formats."""
+        result = term.result(self._wanted.probes[0])
+        return result is ABSENT or (result is not None and abs(change(result) - self.numbers[0]) <= 1)
+
     def write(self, term: Term, *, is_exact: bool = True) -> Iterator[Term]:
         """The ways to write a number as the field has it, the most probable first. A result that `is_exact` has no
         more places than its operands."""
+        if not self.is_near(term):
+            return
         places = max(self._places)
         is_fixed = len(self._places) == 1 and places > 0
         plain = term.then("string({})", text_of) if self._wanted.needs_text else term
@@ -132,6 +139,8 @@ def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: 
     for number in readings:
         yield from shape.write(number, is_exact=not wanted.has_fixed_places(scope.source))
     for number, scale, sign in product(() if column.is_derived else readings, _SCALES, "*/"):
+        if not shape.is_near(number, partial(_apply, sign, Decimal(scale))):
+            continue
         scaled = number.then(f"{{}} {sign} {scale}", partial(_apply, sign, Decimal(scale)), cost=1)
         yield from shape.write(replace(scaled, needs=4), is_exact=wanted.needs_number and scale != 60)
 
@@ -140,7 +149,7 @@ def _apply(sign: str, right: Decimal, left: Any) -> Any:
     return _OPERATORS[sign](Decimal(left), right)
 
 
-def list_positions(wanted: Wanted, shape: NumberShape, scope: Scope, index: Column) -> Iterator[Term]:
+def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterator[Term]:
     """The position of an item, counted from 0 or 1, or in steps."""
     if not shape.numbers or shape.numbers[0] != int(shape.numbers[0]) or index.values[wanted.probes[0]] is ABSENT:
         return

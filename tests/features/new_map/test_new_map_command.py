@@ -42,6 +42,7 @@ def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_te
     ]
     assert (checked.exit_code, found) == (0, [("W940", "via", "# GUE"), ("W940", "lines[].u", "# GAP")])
     assert "1 passed" in typed("esb test").output
+    assert Path("in/orders").is_dir()
 
 
 def test_the_offered_lookup_gives_the_whole_wanted_sample(file: Path) -> None:

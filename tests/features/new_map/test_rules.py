@@ -169,6 +169,11 @@ def test_a_code_gets_the_offer_of_a_lookup_with_its_candidates_and_rows() -> Non
     )
 
 
+def test_a_gap_names_the_one_value_in_which_the_samples_differ() -> None:
+    [mark] = suggest((document("a\nKiel\nBonn\nUlm\n"), document("b\nKiel\nBon\nUlm\n"))).marks
+    assert mark.reason == 'item.a has most of its values, but "Bonn" where "Bon" is wanted'
+
+
 def test_a_gap_keeps_its_column() -> None:
     suggestion = suggest((document('[{"a":"Kiel"},{"a":"Bonn"}]'), document("x,a\r\nQ7,Kiel\r\nZ9,Bonn\r\n")))
     assert suggestion.results == [b"x,a\r\n,Kiel\r\n,Bonn\r\n"]
