@@ -99,6 +99,7 @@ bench: $(DEV)
 	$(PY) benchmarks/change.py
 	$(PY) benchmarks/reloads.py
 	$(PY) benchmarks/decisions.py
+	$(PY) benchmarks/new_map.py
 	$(PY) benchmarks/rounds.py
 	$(PY) benchmarks/steps.py
 	$(PY) benchmarks/append.py

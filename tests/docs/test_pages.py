@@ -56,6 +56,7 @@ def test_a_command_on_a_page_exists_with_its_options(page: str, line: str) -> No
         if found is None:
             break
         command, rest = found, rest[1:]
+    command = getattr(command, "verbs", {}).get(rest[0], command) if rest else command
     assert command is not None and command is not esb, line
     known = {name for parameter in command.params for name in parameter.opts} | {"--help"}
     assert {word.split("=")[0] for word in rest if word.startswith("--")} <= known, line

@@ -36,19 +36,24 @@ class Names:
         """Names the beginnings of these paths that save most characters, one after the other."""
         own = [ref for ref in refs if ref.depth == self.depth and ref.variable != "made"]
         uses = Counter(start for ref in own for start in _starts_of(ref))
-        while uses:
-            start = max(uses, key=lambda start: self._saving(start, uses[start]))
-            if self._saving(start, uses[start]) < _LEAST_SAVING * (not _SELECTOR.fullmatch(start.steps[-1])):
-                return
+        while savings := self._find_savings(uses):
+            start = max(savings, key=savings.__getitem__)
             self.add(start, _wish_for(start))
             count = uses.pop(start)
             for shorter in _starts_of(start):
                 if shorter in uses:
                     uses[shorter] -= count - 1
 
-    def _saving(self, start: Ref, uses: int) -> int:
-        shorter = len(self._write_path(start, self, False)) - len(_wish_for(start))
-        return (uses - 1) * shorter - len(_wish_for(start)) if uses > 1 and shorter > 4 else -1
+    def _find_savings(self, uses: Counter[Ref]) -> dict[Ref, int]:
+        """The characters that a name saves, for each path that deserves one. A repeated selector always does."""
+        savings = {}
+        for start in (start for start, count in uses.items() if count > 1):
+            name = len(_wish_for(start))
+            shorter = len(self._write_path(start, self, False)) - name
+            saving = (uses[start] - 1) * shorter - name
+            if shorter > 4 and (saving >= _LEAST_SAVING or _SELECTOR.fullmatch(start.steps[-1])):
+                savings[start] = saving
+        return savings
 
     def list_definitions(self) -> list[tuple[str, str]]:
         """The names of paths with their expressions, each after the names that it uses."""
