@@ -70,15 +70,19 @@ def load(
     text_overrides: Mapping[str, str] = {},
     snapshot_folder: Path | None = None,
     include_tests: bool = False,
+    new_lookups: Mapping[str, bytes] = {},
 ) -> Config:
     """Loads the configuration. Raises ConfigError with every error found. A plugin or package that only this machine
     lacks is no error: it stops the routes that need it (`Config.stopped_routes`).
 
     `text_overrides` replaces files, by their name relative to the main file's folder (an older configuration is
     loaded from its stored texts); `snapshot_folder` has its contracts. `include_tests` also reads the files of
-    tests, which a running bus does not need.
+    tests, which a running bus does not need. `new_lookups` are files that are not written yet, by names such as
+    `lookups/units.csv`; the configuration has the hash that it will have with them.
     """
-    config, problems, errors = _load(file, registry, text_overrides, snapshot_folder, include_tests=include_tests)
+    config, problems, errors = _load(
+        file, registry, text_overrides, snapshot_folder, include_tests=include_tests, new_lookups=new_lookups
+    )
     if errors or config is None:
         raise ConfigError([problem for problem in problems if problem.severity == "error"])
     return config
@@ -95,11 +99,18 @@ def load_with_warnings(
 
 
 def load_with_problems(
-    file: Path, registry: Registry, text_overrides: Mapping[str, str], snapshot_folder: Path | None = None
+    file: Path,
+    registry: Registry,
+    text_overrides: Mapping[str, str],
+    snapshot_folder: Path | None = None,
+    *,
+    new_lookups: Mapping[str, bytes] = {},
 ) -> tuple[Config | None, list[Problem]]:
     """Returns the configuration as far as it could be built, and every problem, including plugins that were
     left out."""
-    config, problems, _ = _load(file, registry, text_overrides, snapshot_folder, include_tests=not text_overrides)
+    config, problems, _ = _load(
+        file, registry, text_overrides, snapshot_folder, include_tests=not text_overrides, new_lookups=new_lookups
+    )
     left_out = [problem for plugin in registry.plugins for problem in plugin.problems]
     return config, [*dict.fromkeys(left_out), *problems]
 
@@ -111,6 +122,7 @@ def _load(
     snapshot_folder: Path | None,
     *,
     include_tests: bool,
+    new_lookups: Mapping[str, bytes] = {},
 ) -> tuple[Config | None, list[Problem], list[Problem]]:
     """Returns the configuration, all problems, and the problems that make it invalid on every machine."""
     diagnostics = Diagnostics(SourceMap())
@@ -119,6 +131,7 @@ def _load(
         merged = files.merge(registry.components, include_tests=include_tests)
         if snapshot_folder is None:
             diagnostics.source_map.stored_tables = read_stored_tables(file.parent, _data_folder(file, merged))
+        diagnostics.source_map.stored_tables.update(new_lookups)
     except ConfigError as error:
         return None, [*diagnostics.sorted(), *error.problems], list(error.problems)
     _warn_about_escapes(files, diagnostics)

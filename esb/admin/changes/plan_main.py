@@ -28,6 +28,8 @@ class PlanJob(Struct, frozen=True):
     moves: Sequence[str]
     texts: dict[str, str] = {}
     """The texts of a draft that has passed its guard, in place of those on disk."""
+    new_lookups: dict[str, bytes] = {}
+    """The new lookups of that draft."""
 
 
 class MadePlan(PlanJson):
@@ -46,7 +48,7 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
     file = Path(request.file)
     try:
         registry = load_config_plugins(file)
-        config = load(file, registry, text_overrides=request.texts)
+        config = load(file, registry, text_overrides=request.texts, new_lookups=request.new_lookups)
         with open_plan_basis(file, config, registry, request.running, file) as running:
             moves = parse_moves(request.moves, running.config, config)
             plan = build_plan(running, config, registry, request.last, moves)

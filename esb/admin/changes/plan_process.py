@@ -47,11 +47,14 @@ def _parse_last(request: PlanRequest) -> int:
     return last
 
 
-async def plan_texts(bus: Bus, request: PlanRequest, texts: Mapping[str, str]) -> SignedPlan | PlanErrors:
-    """The plan for these texts; without any, for those on disk."""
+async def plan_texts(
+    bus: Bus, request: PlanRequest, texts: Mapping[str, str], new_lookups: Mapping[str, bytes] = {}
+) -> SignedPlan | PlanErrors:
+    """The plan for these texts and new lookups; without any, for those on disk."""
     last = _parse_last(request)
     moves = [item.strip() for item in request.get("move", "").split(",") if item.strip()]
-    response = await _run_process(PlanJob(str(bus.config.file.absolute()), bus.config.hash, last, moves, dict(texts)))
+    job = PlanJob(str(bus.config.file.absolute()), bus.config.hash, last, moves, dict(texts), dict(new_lookups))
+    response = await _run_process(job)
     if "stable" not in response:
         mask = Mask(bus.config.hidden_fields, bus.services.secrets)
         return {"errors": [mask.text(text) for text in response["errors"]]}

@@ -220,7 +220,7 @@ def compute_hashes(
 ) -> tuple[str, str, str]:
     """Three SHA-256 hashes: of every file that shapes the configuration (the files themselves, local plugins, companion
     files), of the same without the rows from databases, and of the contracts alone. `folder` has the companion files of
-    the main file; an included file has its own beside it. `stored` replaces files."""
+    the main file; an included file has its own beside it. `stored` replaces files, or adds them."""
     digest = hashlib.sha256()
     for name, text in sorted(texts.items()):
         digest.update(f"{name}\0{len(text)}\0{text}\0".encode())
@@ -229,7 +229,9 @@ def compute_hashes(
             digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
     stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
     others = {(file.parent / name).parent for name in texts} - {file.parent}
-    for path in (path for place in (folder, *sorted(others)) for path in companion_files(place)):
+    own = {*companion_files(folder), *(folder / name for name in stored)}
+    ordered = sorted(own, key=lambda path: (COMPANION_FOLDERS.index(path.relative_to(folder).parts[0]), path))
+    for path in (*ordered, *(path for place in sorted(others) for path in companion_files(place))):
         name = relative_name(path, folder if path.is_relative_to(folder) else file.parent)
         content = stored[name] if name in stored else path.read_bytes()
         named = f"{name}\0{len(content)}\0".encode() + content

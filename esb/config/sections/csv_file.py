@@ -310,7 +310,8 @@ def read_csv_file(
         diagnostics.add((*place[:-1], "delimiter"), "E112", message, 'write delimiter = ";"')
         return None
     path = folder / LOOKUPS_FOLDER / name
-    if Path(name).name != name or not path.is_file():
+    stored = diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}")
+    if Path(name).name != name or (stored is None and not path.is_file()):
         there = [file.name for file in sorted((folder / LOOKUPS_FOLDER).glob("*")) if file.is_file()]
         inside = name.removeprefix("./").removeprefix(f"{LOOKUPS_FOLDER}/")
         if inside in there:
@@ -322,7 +323,6 @@ def read_csv_file(
         )
         return None
     try:
-        stored = diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}")
         return CsvFile(path, form, diagnostics, mark, wanted, data=stored)
     except DecodeError as error:
         message, hint = f"{LOOKUPS_FOLDER}/{name}: {error}", ""

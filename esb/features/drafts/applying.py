@@ -4,9 +4,7 @@ back. All checks come before the first step, because a start or a watcher applie
 from __future__ import annotations
 
 import asyncio
-import codecs
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Final, TypedDict
 
 from msgspec.structs import replace
@@ -21,12 +19,12 @@ from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
 from esb.admin.store.config_history import requested_plan
-from esb.config.durable_write import write_whole
 from esb.engine.reload import build_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.draft import actor_of, delete_draft, is_admin, read_draft, save_draft
+from esb.features.drafts.new_files import remove_files, replace_text, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
 
@@ -64,7 +62,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
     # A start or a watcher that applies the file does not know who approved it.
     await control.record_action(replace(action, what="draft write", why=reason), f"{draft.id} {draft.title}")
-    await asyncio.to_thread(_replace_text, path, checked.on_disk, text)
+    await asyncio.to_thread(write_with_files, bus.config.folder, draft.file, checked.on_disk, text, draft.files)
     return {
         "plan": plan.hash,
         "moved": moved,
@@ -83,26 +81,15 @@ def _parse_action(request: DraftApplyRequest) -> OperatorAction:
     return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=actor_of(request), why=reason)
 
 
-def _replace_text(path: Path, old: str, new: str) -> None:
-    """Keeps a byte order mark, and a link to the file. Raises DraftOutdated when the file has another text."""
-    try:
-        content = path.read_bytes()
-        mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
-        if content != mark + old.encode():
-            raise DraftOutdated(f"{path.name} has changed on disk; nothing was overwritten")
-        write_whole(path.resolve(), mark + new.encode())
-    except OSError as error:
-        raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error
-
-
 async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraft:
-    """Deletes a written draft whose text runs. Otherwise the file gets its former text back."""
+    """Deletes a written draft whose text runs. Otherwise its files are put back as they were."""
     draft, config = await read_draft(control, request), control.require_bus().config
     if not draft.written:
         raise BadRequest("the draft is not written")
     is_running = config.file_texts.get(draft.file) == draft.written
     if not is_running:
-        await asyncio.to_thread(_replace_text, config.folder / draft.file, draft.written, draft.base)
+        await asyncio.to_thread(replace_text, config.folder / draft.file, draft.written, draft.base)
+        await asyncio.to_thread(remove_files, config.folder, draft.files)
     elif draft.revision == draft.written_revision:  # a later edit stays
         await delete_draft(control, draft)
     return {"applied": is_running, "hash": config.hash, "waiting": []}

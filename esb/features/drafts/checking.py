@@ -23,12 +23,15 @@ from esb.config.sections.config_files import relative_name
 from esb.engine.bus import Bus
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.draft import Draft
+from esb.features.drafts.new_files import find_taken, select_lookups
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.drafts.text.hidden_texts import HiddenTexts, WrittenValue
 from esb.features.drafts.text.template_form import write_form_route
 from esb.plugin.registry import is_unchanged
 
 _CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")
+_FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
+"""As in `tokenize = ["body.iban"]`, whose key looks like that of a secret."""
 
 
 class CheckedDraft(Struct, frozen=True):
@@ -52,6 +55,7 @@ def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
     def is_secret(item: WrittenValue) -> bool:
         section, key = item.role
         is_computed = section == "map" and not _CONSTANT.fullmatch(str(item.value))
+        is_computed = is_computed or ("do" in item.place and _FIELD_PATH.fullmatch(str(item.value)) is not None)
         names_field = is_computed or section in ("lookup", "decision") or key == "key" or "keys" in item.place
         key = "password" if section == "secrets" else "" if names_field else key
         return bool(mask_value(key, item.value, mask) != item.value)
@@ -112,9 +116,14 @@ def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Pr
         raise ConfigError(Problem(DraftOutdated.code, "the plugins on disk have changed", "apply them first"))
     texts = {**disk, draft.file: _build_text(bus, draft, disk)}
     guard_draft(file, registry, disk, texts)
-    config, problems = load_with_problems(file, registry, texts)
+    if taken := find_taken(bus.config.folder, draft.files):
+        raise ConfigError(Problem(DraftOutdated.code, f"{taken[0]} has been created on disk since the draft began"))
+    new_lookups = select_lookups(draft.files)
+    config, problems = load_with_problems(file, registry, texts, new_lookups=new_lookups)
     if config is None or any(item.severity == "error" for item in problems):
-        config = load(file, registry, text_overrides=texts)  # raises, unless only this machine lacks something
+        config = load(
+            file, registry, text_overrides=texts, new_lookups=new_lookups
+        )  # raises, unless only this machine lacks something
     verdict = check_rules(config, bus.clock.now())
     if verdict.errors:
         raise ConfigError(verdict.errors)

@@ -53,7 +53,7 @@ def merge_lines(base: str, first: str, second: str) -> str:
     return "".join([*parts, *old[end:]])
 
 
-async def _begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
+async def begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
     if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
         raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts; discard one first")
     return Draft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
@@ -70,7 +70,7 @@ async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
     texts = await read_texts(bus)
     file = check_name("file", request.get("file") or bus.config.file.name, texts)
     hidden = await asyncio.to_thread(find_hidden, bus, file, texts[file])
-    draft = replace(await _begin_draft(control, request, file), base=texts[file], text=hidden.hide())
+    draft = replace(await begin_draft(control, request, file), base=texts[file], text=hidden.hide())
     return summarize(control, await save_draft(control, draft), request)
 
 
@@ -119,7 +119,7 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
         if (draft.author, draft.template) != (actor_of(request), template):
             raise Forbidden("only its author changes a submission")
     else:
-        draft = await _begin_draft(control, request, bus.config.file.name)
+        draft = await begin_draft(control, request, bus.config.file.name)
     draft = replace(
         draft,
         template=template,

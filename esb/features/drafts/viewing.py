@@ -19,6 +19,7 @@ from esb.config.toml.writer import format_value
 from esb.engine.bus import Bus
 from esb.features.drafts.checking import check_draft, find_hidden, is_writable
 from esb.features.drafts.draft import Draft, actor_of, is_admin, may_apply, may_fill_in, may_see, read_all, read_draft
+from esb.features.drafts.new_files import select_lookups
 from esb.features.drafts.requests import DraftMessage, DraftPlanRequest, DraftRequest
 from esb.features.drafts.text.hidden_texts import without_numbers
 
@@ -76,6 +77,7 @@ class DraftDetails(DraftSummary):
     text: str
     changes: list[str]
     disk_changes: list[str]
+    new_files: list[str]
     problems: list[DraftProblem]
     routes: list[str]
     is_valid: bool
@@ -143,6 +145,7 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
         **summarize(control, draft, request), "text": draft.text, "changes": own, "disk_changes": other,
         "problems": problems, "routes": list(checked.config.routes) if checked.config and is_admin(request) else [],
         "is_valid": checked.config is not None, "is_writable": is_writable(bus.config.folder / draft.file),
+        "new_files": sorted(draft.files),
     }  # fmt: skip
 
 
@@ -170,7 +173,10 @@ async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPla
     checked = await check_draft(bus, draft)
     if checked.config is None:
         return {"errors": [str(item) for item in checked.problems]}
-    plan, settings = await plan_texts(bus, request, checked.config.file_texts), bus.config.bus
+    plan, settings = (
+        await plan_texts(bus, request, checked.config.file_texts, select_lookups(draft.files)),
+        bus.config.bus,
+    )
     if "stable" not in plan:
         return plan
     return {

@@ -1,0 +1,77 @@
+"""Writes the text of a file together with the new tables and tests that it needs. No other file is overwritten."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from esb.admin.request_parsing import DraftOutdated
+from esb.config.durable_write import write_whole
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+
+
+def select_lookups(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """The files that the loader needs."""
+    return {name: content for name, content in files.items() if name.startswith(f"{LOOKUPS_FOLDER}/")}
+
+
+def find_taken(folder: Path, files: Mapping[str, bytes]) -> list[str]:
+    """The names under which the folder has other content."""
+    return [name for name, content in files.items() if _exists(folder / name) and not _has(folder / name, content)]
+
+
+def _exists(path: Path) -> bool:
+    return path.is_symlink() or path.exists()
+
+
+def _has(path: Path, content: bytes) -> bool:
+    try:
+        return path.read_bytes() == content
+    except OSError:
+        return False
+
+
+def write_with_files(folder: Path, name: str, old: str, new: str, files: Mapping[str, bytes]) -> None:
+    """Writes the new files first, since a watcher loads the text as soon as it changes. Raises DraftOutdated; the new
+    files are removed then."""
+    if taken := find_taken(folder, files):
+        raise DraftOutdated(f"{taken[0]} already exists with other content; nothing was overwritten")
+    missing = {file: content for file, content in files.items() if not _exists(folder / file)}
+    try:
+        for file, content in missing.items():
+            _create(folder / file, content)
+        replace_text(folder / name, old, new)
+    except DraftOutdated:
+        remove_files(folder, missing)
+        raise
+
+
+def _create(path: Path, content: bytes) -> None:
+    try:
+        path.parent.mkdir(exist_ok=True)
+        write_whole(path, content)
+    except OSError as error:
+        raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error
+
+
+def remove_files(folder: Path, files: Mapping[str, bytes]) -> None:
+    """Removes the files that still have this content."""
+    for name, content in files.items():
+        if _has(folder / name, content):
+            with suppress(OSError):
+                (folder / name).unlink()
+
+
+def replace_text(path: Path, old: str, new: str) -> None:
+    """Keeps a byte order mark, and a link to the file. A missing file counts as an empty one. Raises DraftOutdated when
+    the file has another text."""
+    try:
+        content = path.read_bytes() if _exists(path) else b""
+        mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
+        if content != mark + old.encode():
+            raise DraftOutdated(f"{path.name} has changed on disk; nothing was overwritten")
+        write_whole(path.resolve(), mark + new.encode())
+    except OSError as error:
+        raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error
