@@ -6,6 +6,9 @@ The store has two days of accounting for each route. Every page is timed: its fi
 next ones. The plan of a changed file is a computation in a process of its own, and has no bar. One lookup has
 50,000 rows; the bar of its pages is the overview.
 
+The workbench maps an order of 100 lines after each edit and compares it with the wanted result; its bar is the
+overview too. While it computes a slow expression, the time of a message is measured.
+
 The browsers are five streams of events: three show the overview,
 one the map, one a filtered overview. Runs with and without them take turns."""
 
@@ -13,6 +16,8 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import base64
+import json
 import os
 import sqlite3
 import statistics
@@ -60,6 +65,30 @@ do = [{{ read = "json" }}]
 bad = "quarantine"
 cases = [{{ name = "a", when = "body.n > 0", to = ["t{target}"] }}, {{ name = "b", otherwise = true, drop = "no" }}]
 """
+ORDER_MAP = """
+[map.order]
+"let ship" = 'body.Order.Party[@role=DP]'
+"let lines" = { each = 'body.Order.Line', map = "line" }
+number = 'body.Order["@id"]'
+shipTo.name = 'ship.Name'
+lines = 'lines'
+total = 'lines[*].net.sum()'
+[map.line]
+position = '(index + 1) * 10'
+material = 'padLeft(item.Sku, 10, "0")'
+unit = 'lookup("units", item.Qty["@unit"])'
+day = 'date(item.Day, "%d.%m.%Y")'
+net = 'round(decimal(item.Qty) * decimal(item.Price), 2)'
+[lookup.units]
+csv = "units.csv"
+key = "code"
+value = "unit"
+[route.mapped]
+from = { http = "POST /mapped" }
+do = [{ read = "xml" }, { map = "order" }, { write = "json" }]
+to = ["t0"]
+"""
+SLOW_FIELD = "slow = 'body.Order.Line.map(a, body.Order.Line.map(b, body.Order.Line.map(c, a.Sku + b.Sku + c.Sku)))'"
 
 
 def write_config(folder: Path, port: int) -> None:
@@ -134,7 +163,8 @@ async def list_pages(folder: Path) -> list[str]:
             name=next((name for part, name in names.items() if part in page.path), ""),
         )
         for page in page_part.list_pages()
-        if page.method == "GET" and not page.path.startswith(("/ui/tables/", "/ui/help/", "/ui/drafts/"))
+        if page.method == "GET"
+        and not page.path.startswith(("/ui/tables/", "/ui/help/", "/ui/drafts/", "/ui/workbench/"))
     ]
     return [*paths, "/ui/config/text?sections=2", "/ui/help/tasks/edit-tables.md"]
 
@@ -176,6 +206,57 @@ async def time_table(folder: Path, pid: int) -> None:
         print("pass" if took <= overview else "MISS", f"{line}, {took / overview:.2f} of the overview")
     for page in (f"/review?draft={draft}", "/download"):
         print("    ", (await time_page(folder, pid, TABLE_PAGE + page, 1))[1])
+
+
+def make_sample(lines: int) -> dict[str, Any]:
+    """An order with its wanted result, as the workbench sends them."""
+    line = '<Line><Sku>{}</Sku><Qty unit="PCE">2</Qty><Price>4.50</Price><Day>04.01.2027</Day></Line>'
+    parties = '<Party role="BY"><Name>Ada</Name></Party><Party role="DP"><Name>Bob</Name></Party>'
+    order = f'<Order id="A7">{parties}{"".join(map(line.format, range(lines)))}</Order>'
+    items = [
+        {"position": 10 * at + 10, "material": f"{at:010}", "unit": "ST", "day": "2027-01-04", "net": 9}
+        for at in range(lines)
+    ]
+    wanted = json.dumps({"number": "A7", "shipTo": {"name": "Bob"}, "lines": items, "total": 9 * lines})
+    order, wanted = (base64.b64encode(text.encode()).decode() for text in (order, wanted))
+    return {"id": f"order {lines}", "data": order, "wanted": {"": {"id": f"wanted {lines}", "data": wanted}}}
+
+
+async def time_workbench(folder: Path, served: Served, runs: int = 21) -> None:
+    """Edits and views of the overview take turns. As in a browser, only the first request has the sample."""
+    work = {"route": "mapped", "file": "routes.toml", "sections": [], "tables": {"units.csv": "code,unit\nPCE,ST\n"}}
+    known = {"id": "order 100", "wanted": {"": {"id": "wanted 100"}}}
+    async with open_admin(folder) as admin, aiohttp.ClientSession(raise_for_status=True) as sender:
+
+        async def timed(request: Any) -> tuple[float, bytes]:
+            began = time.perf_counter()
+            content = await (await request).read()
+            return (time.perf_counter() - began) * 1000, content
+
+        async def edit(sample: dict[str, Any], field: str) -> tuple[float, Any]:
+            text = ORDER_MAP.replace("[map.line]", f"{field}\n[map.line]")
+            took, content = await timed(admin.post("/workbench/try", json={**work, "text": text, "samples": [sample]}))
+            return took, json.loads(content)
+
+        async def send() -> float:
+            return (await timed(sender.post(f"http://127.0.0.1:{served.port}/r1", json={"n": 1})))[0]
+
+        first, tried = await edit(make_sample(100), "")
+        assert (tried["faults"], tried["outputs"][0]["differences"]) == ([], 0), tried["faults"]
+        pairs = [((await edit(known, f"edit = '{at}'"))[0], (await timed(admin.get("/")))[0]) for at in range(runs)]
+        took, overview = map(statistics.median, zip(*pairs, strict=True))
+        print("pass" if took <= overview else "MISS", f"the workbench takes {took:.0f} ms for 100 lines,", end=" ")
+        print(f"{took / overview:.2f} of the overview; its first result {first:.0f} ms")
+        alone, meanwhile = [await send() for _ in range(100)], []
+        slow = asyncio.create_task(edit(make_sample(1000), SLOW_FIELD))
+        while not slow.done():
+            meanwhile.append(await send())
+        print(f"     a slow expression ends after {slow.result()[0]:.0f} ms; a message takes meanwhile", end=" ")
+        print(f"{statistics.median(meanwhile) / statistics.median(alone):.2f} times as long,", end=" ")
+        print(f"the slowest {max(meanwhile):.0f} ms (before it {max(alone):.0f} ms)")
+        took, tried = await edit(make_sample(55_000), "")
+        assert tried["outputs"][0]["differences"] == 0, tried["faults"]
+        print(f"     an order of 5 MB takes {took / 1000:.1f} s")
 
 
 @asynccontextmanager
@@ -223,6 +304,7 @@ async def measure(folder: Path, served: Served, pairs: int) -> None:
     await send_to_each_route(served.port)
     await time_pages(folder, served.process.pid)
     await time_table(folder, served.process.pid)
+    await time_workbench(folder, served)
     if pairs:
         await compare_throughput(folder, served, pairs, 10)
 

@@ -25,6 +25,7 @@ GROUPS: Final = {
         "init": ("init", "Create a small working project"),
         "new": ("new", "Add a route from a template"),
         "check": ("check", "Check the configuration and list all errors"),
+        "workbench": ("features.workbench.commands", "Build a map in the browser, beside its sample and its result"),
         "fmt": ("fmt", "Format the configuration"),
         "render": ("render", "Print the complete configuration with the origin of each value"),
         "graph": ("render:show_graph", "Draw a graph of systems, routes, contracts and owners"),

@@ -26,5 +26,6 @@ FEATURES: Final = (
     "report",
     "catalog",
     "new_map",
+    "workbench",
 )
 """The order of their hooks, and so of their jobs and problems."""

@@ -22,10 +22,10 @@ from esb.dry_run.explain import Explanation
 from esb.dry_run.impact import DifferenceGroup, Impact
 
 
-def types_within(kind: Any) -> Iterator[Any]:
+def types_within(kind: Any, around: tuple[Any, ...] = ()) -> Iterator[Any]:
     yield kind
     for inner in get_type_hints(kind).values() if is_typeddict(kind) else get_args(kind):
-        yield from types_within(inner)
+        yield from () if inner in around else types_within(inner, (*around, kind))
 
 
 @pytest.mark.parametrize("endpoint", list_endpoints(), ids=lambda item: f"{item.method} {item.path}")

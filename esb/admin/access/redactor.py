@@ -45,7 +45,7 @@ WITHHELD: Final = "(may repeat hidden values; esb messages show ID --unmask --wh
 NO_RIGHT: Final = "(not shown: this needs the right to see payloads)"
 MAX_VIEW_SEARCH_BYTES: Final = 4_000_000
 """Bytes of a body that are searched for the view of one message. The outputs of a larger one are withheld."""
-_UNREADABLE: Final = "(bytes in which no field can be found; --unmask shows them)"
+UNREADABLE: Final = "(bytes in which no field can be found; --unmask shows them)"
 
 
 def has_segments(body: bytes) -> bool:
@@ -307,7 +307,7 @@ class Redactor:
         result = body_json(body, media, None if cut is None else 4 * cut)
         assert result is not None
         if self._is_unreadable(body, media):
-            return with_media({"text": _UNREADABLE, "masked": True, "size": len(body)}, media)
+            return with_media({"text": UNREADABLE, "masked": True, "size": len(body)}, media)
         is_utf_8 = "text" in result and "\0" not in result["text"][:8]
         text = result["text"] if is_utf_8 else searchable_text(body if cut is None else body[: 4 * cut])
         redacted = self._mask.body(text)

@@ -136,7 +136,7 @@ class AdminApi:
         app.router.add_get("/metrics", self._serve_metrics)
         app.router.add_get("/openapi.json", self._serve_openapi)
         call_hook(esb_serve, app=app, site=self._site())
-        app.on_response_prepare.append(_add_security_headers)
+        app.on_response_prepare.append(add_security_headers)
         return app
 
     def _site(self) -> Site:
@@ -239,7 +239,7 @@ class AdminApi:
         return web.json_response(openapi_document(self._name, version("esb")))
 
 
-async def _add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
+async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
     response.headers.update(_SECURITY_HEADERS)
     response.headers.setdefault("Cache-Control", "no-store")
 

@@ -73,6 +73,10 @@ class Field(Struct, frozen=True):
         except ExpressionError as error:
             raise _with_place(error, self.place) from error
 
+    def put(self, tree: dict[str, Any], value: Any) -> None:
+        """Sets the value of this field in the new tree. Raises ExpressionError."""
+        (_copy_fields if self.role == "copy" else _set_field)(tree, self.path, value, self.place)
+
     @property
     def origin(self) -> tuple[str, ...]:
         """The path of the message that the value comes from."""
@@ -113,7 +117,7 @@ class CompiledMap:
     ) -> None:
         self.name = name
         self.programs = tuple(field.program for field in entries)
-        self._entries = entries
+        self.entries = entries
         self._fields = fields = [field for field in entries if field.role != "let"]
         parents = {field.path[:end] for field in fields for end in range(1, len(field.path))}
         self._taken_whole = [
@@ -133,7 +137,7 @@ class CompiledMap:
         """The paths of the fields that the map reads. The paths of a map for list elements begin with the list's
         path."""
         found: set[str] = set()
-        for field in reversed(self._entries):
+        for field in reversed(self.entries):
             if field.role == "let":
                 found = _rooted(
                     found, {field.path[0]: () if field.inner or not field.program else field.program.fields}
@@ -152,7 +156,7 @@ class CompiledMap:
     @cached_property
     def _named(self) -> list[tuple[str, EvaluateFunction, tuple[str, ...]]]:
         """The name of each named value, its function, and the path that it comes from."""
-        return [(let.path[0], self._function_of(let), let.origin) for let in self._entries if let.role == "let"]
+        return [(let.path[0], self._function_of(let), let.origin) for let in self.entries if let.role == "let"]
 
     def _function_of(self, let: Field) -> EvaluateFunction:
         """A list that does not use the item is made once for all items."""
@@ -167,7 +171,7 @@ class CompiledMap:
     def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
         """Whether its code fits into that of the outer map: no map in it needs a scope of its own for each item."""
         roots = {root_of(path) for program in self.programs if program for path in program.fields}
-        if not depth or len(self._fields) < len(self._entries) or not roots.isdisjoint(("index", "outer")):
+        if not depth or len(self._fields) < len(self.entries) or not roots.isdisjoint(("index", "outer")):
             return False
         return all(not field.by and field.inner().can_inline(depth - 1) for field in self._fields if field.inner)
 
@@ -189,7 +193,7 @@ class CompiledMap:
                 value = field.evaluate(scope, by_field=True)
             except ExpressionError as error:
                 raise _with_place(error, field.place) from error
-            (_copy_fields if field.role == "copy" else _set_field)(tree, field.path, value, field.place)
+            field.put(tree, value)
         return tree
 
     def _with_named_values(self, scope: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -258,17 +262,17 @@ class MappedList:
     KEY: Final = "each"
 
     def __init__(self, mapping: CompiledMap) -> None:
-        self._mapping = mapping
+        self.mapping = mapping
         self.reads = mapping.reads
         self.is_plain = mapping.is_plain
 
     def apply(self, scope: Mapping[str, Any]) -> Any:
         """The new list. Raises like `CompiledMap.apply`."""
-        return self._mapping.apply(scope)[self.KEY]
+        return self.mapping.apply(scope)[self.KEY]
 
     def drop_attributes(self, items: Any, *, warn: bool) -> None:
         """Replaces the XML elements that the fields of the items have taken by their texts."""
-        self._mapping.drop_attributes({self.KEY: items}, warn=warn)
+        self.mapping.drop_attributes({self.KEY: items}, warn=warn)
 
 
 def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: Program) -> dict[str, Any]:

@@ -106,8 +106,8 @@ def add_pages(app: web.Application, site: Site) -> None:
     for page in list_pages():
         app.router.add_route(page.method, page.path, _handler(site, page, live, notices))
     app.router.add_get("/ui/{rest:.*}", _handler(site, Page("GET", "/ui/", _refuse_unknown), live, notices))
-    app.router.add_get(STATIC_PATH + "{name}", _serve_static)
-    app.router.add_get("/style.css", _serve_static)  # its address in earlier versions
+    app.router.add_get(STATIC_PATH + "{name}", serve_static)
+    app.router.add_get("/style.css", serve_static)  # its address in earlier versions
 
 
 def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, Notice]) -> Handler:
@@ -143,7 +143,7 @@ async def _refuse_unknown(visit: Visit) -> web.Response:
     raise NotFound("there is no page at this address")
 
 
-async def _serve_static(request: web.Request) -> web.Response:
+async def serve_static(request: web.Request) -> web.Response:
     name = request.match_info.get("name", "style.css")
     if name not in read_static_files():
         raise web.HTTPNotFound

@@ -30,7 +30,7 @@ from esb.cli.logging_setup import JsonFormatter, TextFormatter
 from esb.engine.bus import Bus
 
 WITHOUT_MESSAGES = {
-    "run", "mock", "init", "new", "plugin", "library", "schemas", "key", "user", "docs", "contracts", "restore",
+    "run", "workbench", "mock", "init", "new", "plugin", "library", "schemas", "key", "user", "docs", "contracts", "restore",
     "help", "page",
 }  # fmt: skip
 """Commands that neither read the store nor ask a bus for messages. The log of `run` is read through its formatters."""

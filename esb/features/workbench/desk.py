@@ -1,0 +1,172 @@
+"""The work on the files of one configuration, with or without a bus: opens a route, has its text tried, and prepares a
+change. No text of the editor is loaded in this process before it is saved."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.admin.request_parsing import BadRequest, DraftOutdated, check_name
+from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.stored_tables import version_of
+from esb.config.toml import syntax
+from esb.config.toml.structs import NAME_PATTERN
+from esb.features.drafts.checking import with_line_ends
+from esb.features.drafts.editing import MAX_TEXT_CHARS
+from esb.features.workbench.excerpt import (
+    choose_route,
+    choose_sections,
+    cut_excerpt,
+    list_routes,
+    merge_excerpt,
+    split_sections,
+)
+from esb.features.workbench.process import TrialProcess
+from esb.features.workbench.requests import OpenedWork, OpenRequest, SaveRequest, Suggested, Tried, WorkRequest
+from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, Action
+
+MAX_TABLE_BYTES: Final = 50_000
+"""A larger table is not edited here."""
+_TABLE_NAME: Final = re.compile(r"\w[\w.-]{0,80}\.csv")
+_WORK_FIELDS: Final = ("route", "file", "sections", "text", "tables", "samples")
+
+
+class FileText(Struct, frozen=True):
+    """One file as it is on disk, as the editor shows it, and as the process gets it: without hidden values."""
+
+    on_disk: str
+    shown: str
+    tried: str
+
+
+class Change(Struct, frozen=True):
+    """`text` takes the place of `base` in the `file`. `files` are its tables and tests."""
+
+    route: str
+    file: str
+    base: str
+    text: str
+    files: dict[str, bytes]
+
+
+class Desk:
+    """`read_texts` gives the files by their names, the main file first. In a bus the rules of drafts hold, and existing
+    tables are edited on their own pages."""
+
+    def __init__(
+        self, file: Path, process: TrialProcess, read_texts: Callable[[], Awaitable[Mapping[str, FileText]]], *,
+        is_in_bus: bool,
+    ) -> None:  # fmt: skip
+        self._file = file.absolute()
+        self._process = process
+        self._read_texts = read_texts
+        self._is_in_bus = is_in_bus
+
+    async def open(self, request: OpenRequest) -> OpenedWork:
+        """The sections of a route, or nothing for a new one. Raises BadRequest and UnknownName."""
+        texts, route = await self._read_texts(), request.get("route", "")
+        if route and not NAME_PATTERN.fullmatch(route):
+            raise BadRequest("the name of a route has a-z 0-9 _ -, at most 48, and begins with a-z or 0-9")
+        work = await asyncio.to_thread(self._cut, texts, route, request.get("file", ""))
+        if route in work["routes"] and not request.get("withhold"):
+            work["samples"] = await self._run("tests", texts, {"route": route, "file": work["file"]})
+        return work
+
+    def _cut(self, texts: Mapping[str, FileText], route: str, file: str) -> OpenedWork:
+        shown = {name: item.shown for name, item in texts.items()}
+        own = (item for text in shown.values() for item in split_sections(text) if item.key == f"route.{route}")
+        cells = (cell for item in own for text in self._read_tables(item.names).values() for cell in _list_words(text))
+        chosen = choose_sections(shown, route, cells)
+        file = check_name("file", file or next(iter(chosen or texts)), texts)
+        used = [item for name in chosen for item in split_sections(shown[name]) if item.key in chosen[name]]
+        lookups = [item for item in used if item.kind == "lookup"]
+        names = [
+            name for item in lookups for name in item.names if (self._file.parent / LOOKUPS_FOLDER / name).is_file()
+        ]
+        plain = [name for item in lookups if "encoding" not in item.text for name in item.names]
+        tables = {} if self._is_in_bus else self._read_tables(plain, MAX_TABLE_BYTES)
+        versions = {name: version_of(text.encode()) for name, text in {file: texts[file].on_disk, **tables}.items()}
+        return {
+            "route": route, "routes": list_routes(shown), "file": file, "files": list(chosen),
+            "sections": chosen.get(file, []), "text": cut_excerpt(shown[file], chosen.get(file, [])),
+            "versions": versions, "tables": tables, "other_tables": sorted(set(names) - tables.keys()), "samples": [],
+            "max_sample_bytes": MAX_SAMPLE_BYTES,
+        }  # fmt: skip
+
+    def _read_tables(self, names: Iterable[str], most_bytes: int = MAX_TEXT_CHARS) -> dict[str, str]:
+        """The texts of those files that are CSV in UTF-8."""
+        tables = {}
+        for name in filter(_is_table_name, sorted(names)):
+            with suppress(OSError, UnicodeError):
+                if (path := self._file.parent / LOOKUPS_FOLDER / name).stat().st_size <= most_bytes:
+                    tables[name] = path.read_bytes().decode("utf-8-sig")
+        return tables
+
+    async def try_work(self, request: WorkRequest) -> Tried:
+        """Raises BadRequest and TrialStopped."""
+        tried: Tried = await self._run("try", await self._read_texts(), request)
+        return tried
+
+    async def suggest(self, request: WorkRequest) -> Suggested:
+        """Raises BadRequest and TrialStopped."""
+        suggested: Suggested = await self._run("suggest", await self._read_texts(), request)
+        return suggested
+
+    async def prepare_change(self, request: SaveRequest) -> Change:
+        """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""
+        texts, file, tables = await self._read_texts(), request["file"], request.get("tables", {})
+        _check_work(request, texts)
+        present = {file: texts[file].on_disk, **({} if self._is_in_bus else self._read_tables(tables))}
+        for name, text in present.items():
+            if request["versions"].get(name) != version_of(text.encode()):
+                raise DraftOutdated(f"{name} has changed on disk since it was opened; nothing was overwritten")
+        route, text = await asyncio.to_thread(_merge, request, texts[file].shown)
+        tests = await self._run("keep", texts, request) if request.get("samples") else {}
+        named = "\n".join([text, *(item.shown for name, item in texts.items() if name != file)])
+        files = {f"{LOOKUPS_FOLDER}/{name}": rows.encode() for name, rows in tables.items() if name in named}
+        return Change(route, file, texts[file].on_disk, text, files | msgspec.convert(tests, dict[str, bytes]))
+
+    async def _run(self, action: Action, texts: Mapping[str, FileText], request: Mapping[str, Any]) -> Any:
+        _check_work(request, texts)
+        job = {
+            "action": action, "main_file": str(self._file), "is_guarded": self._is_in_bus,
+            "texts": {name: item.tried for name, item in texts.items()},
+            "work": {name: request[name] for name in _WORK_FIELDS if name in request},
+        }  # fmt: skip
+        answer = msgspec.json.decode(await self._process.run(msgspec.json.encode(job)))
+        if "refusal" in answer:
+            raise BadRequest(answer["refusal"])
+        return answer["result"]
+
+
+def _list_words(table: str) -> list[str]:
+    """A routing table names maps and targets."""
+    return re.findall(r"[\w-]+", table)
+
+
+def _is_table_name(name: str) -> bool:
+    return _TABLE_NAME.fullmatch(name) is not None and not name.endswith(QUERY_RESULT_SUFFIX)
+
+
+def _check_work(request: Mapping[str, Any], texts: Mapping[str, FileText]) -> None:
+    check_name("file", request["file"], texts)
+    tables = request.get("tables", {})
+    if len(request.get("text", "")) + sum(map(len, tables.values())) > MAX_TEXT_CHARS:
+        raise BadRequest(f"the text and its tables have more than {MAX_TEXT_CHARS:,} characters")
+    for name in (name for name in tables if not _is_table_name(name)):
+        raise BadRequest(f"{name!r:.60} cannot be a table: its name has letters, digits, _ - . and ends with .csv")
+
+
+def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
+    """The name of the route, and the whole text. Raises ConfigError when the excerpt is not TOML."""
+    syntax.parse(excerpt := request["text"], "the text")
+    route = choose_route(request["route"], excerpt)
+    return route, merge_excerpt(text, request["sections"], with_line_ends(excerpt, text))

@@ -1,0 +1,117 @@
+"""The endpoints of the workbench in a running bus. They need the role that edits the configuration."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.request_parsing import BadRequest, NotFound
+from esb.engine.bus import Bus
+from esb.features.drafts.checking import check_draft, find_hidden, read_texts
+from esb.features.drafts.draft import Draft, actor_of, read_draft, save_draft
+from esb.features.drafts.editing import begin_draft
+from esb.features.drafts.requests import RevisionRequest
+from esb.features.workbench.desk import Desk, FileText
+from esb.features.workbench.excerpt import split_sections
+from esb.features.workbench.process import TrialProcess
+from esb.features.workbench.requests import OpenedWork, OpenRequest, Saved, SaveRequest, Suggested, Tried, WorkRequest
+
+_UNREACHABLE_KINDS: Final = ("auth", "secrets")
+"""No expression reads these sections, and they would not load without their hidden values."""
+
+
+def _hide(bus: Bus, name: str, text: str) -> FileText:
+    shown = find_hidden(bus, name, text).hide()
+    pairs = zip(split_sections(text), split_sections(shown), strict=True)
+    return FileText(
+        text, shown, "".join((one if one.kind in _UNREACHABLE_KINDS else other).text for one, other in pairs)
+    )
+
+
+async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:
+    """Finding the hidden values of a large file takes longer than a trial, so the result is kept."""
+
+    async def begin() -> dict[str, FileText]:
+        return {}
+
+    bus, known = control.require_bus(), await control.remember("texts of the workbench", begin)
+    texts = await read_texts(bus)
+    for name, text in texts.items():
+        if name not in known or known[name].on_disk != text:
+            known[name] = await asyncio.to_thread(_hide, bus, name, text)
+    return {name: known[name] for name in texts}
+
+
+def _desk_of(control: ControlBus) -> Desk:
+    bus = control.require_bus()
+    return Desk(bus.config.file, bus.parts[TrialProcess], partial(_read_hidden_texts, control), is_in_bus=True)
+
+
+async def open_work(control: ControlBus, request: OpenRequest) -> OpenedWork:
+    return await _desk_of(control).open(request)
+
+
+async def try_work(control: ControlBus, request: WorkRequest) -> Tried:
+    return await _desk_of(control).try_work(request)
+
+
+async def suggest_text(control: ControlBus, request: WorkRequest) -> Suggested:
+    return await _desk_of(control).suggest(request)
+
+
+async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
+    """Saves a draft. Raises ConfigError for a text with errors, and DraftOutdated."""
+    change = await _desk_of(control).prepare_change(request)
+    draft = await _find_earlier(control, request) or await begin_draft(control, request, change.file)
+    draft = replace(draft, base=change.base, text=change.text, files=change.files, author=actor_of(request))
+    (await check_draft(control.require_bus(), draft)).require_config()
+    draft = await save_draft(control, draft)
+    return {"route": change.route, "files": [change.file, *change.files], "draft": draft.id, "revision": draft.revision}
+
+
+async def _find_earlier(control: ControlBus, request: SaveRequest) -> Draft | None:
+    """The draft of the last save, unless it has been applied or discarded."""
+    earlier: RevisionRequest = {"draft": request.get("draft", ""), "revision": request.get("revision", 0)}
+    try:
+        draft = await read_draft(control, earlier)
+    except NotFound:
+        return None
+    if draft.template or draft.file != request["file"]:
+        raise BadRequest("this draft is no edit of this file")
+    return draft
+
+
+_post: Final = partial(Endpoint, method="POST", role="admin", ask="first")
+WORKBENCH_ENDPOINTS: Final = (
+    _post(
+        path="/workbench/open",
+        payloads="partly",
+        payload_field="samples",
+        about="The sections of a route for the workbench, with the samples of its tests",
+        handler=open_work,
+        request=OpenRequest,
+    ),
+    _post(
+        path="/workbench/try",
+        about="Tries a text on a sample: its fields, results, differences and errors; nothing is stored or sent",
+        handler=try_work,
+        request=WorkRequest,
+    ),
+    _post(
+        path="/workbench/suggest",
+        about="Suggests maps for samples and their wanted results",
+        handler=suggest_text,
+        request=WorkRequest,
+    ),
+    _post(
+        path="/workbench/save",
+        about="Saves a text as a draft, with its new tables and with samples as tests",
+        handler=save_work,
+        request=SaveRequest,
+    ),
+)

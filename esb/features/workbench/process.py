@@ -1,0 +1,79 @@
+"""The process in which texts are tried. A slow expression or a large sample must not hold up the bus."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import suppress
+from typing import Final
+
+from esb.errors import EsbError
+
+TIMEOUT_S: Final = 60.0
+IDLE_S: Final = 600.0
+"""The process ends after this time without a job."""
+LENGTH_BYTES: Final = 4
+
+
+class TrialStopped(EsbError):
+    """The process has given no result."""
+
+    code = "C400"
+    admin_status = 400
+
+
+def frame(content: bytes) -> bytes:
+    """A job or a result as it goes through the pipe."""
+    return len(content).to_bytes(LENGTH_BYTES) + content
+
+
+class TrialProcess:
+    """Runs one job at a time. The process starts with the first job, and again after it was stopped."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._process: asyncio.subprocess.Process | None = None
+        self._idle: asyncio.TimerHandle | None = None
+
+    async def run(self, job: bytes) -> bytes:
+        """The result of a job. Raises TrialStopped."""
+        async with self._lock:
+            if self._idle is not None:
+                self._idle.cancel()
+            try:
+                async with asyncio.timeout(TIMEOUT_S):
+                    return await self._exchange(job)
+            except TimeoutError:
+                await self.close()
+                raise TrialStopped(f"the sample took more than {TIMEOUT_S:.0f} s, and was stopped") from None
+            except (asyncio.IncompleteReadError, OSError):
+                await self.close()
+                raise TrialStopped("the process that tries the sample has ended; see the log") from None
+            except asyncio.CancelledError:  # the next job would get the result of this one
+                await self.close()
+                raise
+
+    async def _exchange(self, job: bytes) -> bytes:
+        process = self._process
+        if process is None or process.returncode is not None or process.stdin is None or process.stdin.is_closing():
+            await self.close()
+            process = self._process = await asyncio.create_subprocess_exec(
+                sys.executable, "-P", "-m", "esb.features.workbench.trial",
+                stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
+            )  # fmt: skip
+        assert process.stdin is not None and process.stdout is not None
+        process.stdin.write(frame(job))
+        await process.stdin.drain()
+        result = await process.stdout.readexactly(int.from_bytes(await process.stdout.readexactly(LENGTH_BYTES)))
+        self._idle = asyncio.get_running_loop().call_later(IDLE_S, process.stdin.close)
+        return result
+
+    async def close(self) -> None:
+        """Ends the process."""
+        process, self._process = self._process, None
+        if self._idle is not None:
+            self._idle.cancel()
+        if process is not None:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.communicate()

@@ -1,0 +1,164 @@
+"""The parameters and the responses of the endpoints of the workbench."""
+
+from typing import Literal, NotRequired, Required, TypedDict
+
+from esb.admin.request_types import OnBehalf, Withholding
+
+
+class OpenRequest(Withholding, total=False):
+    route: str
+    file: str
+
+
+class WorkRequest(TypedDict, total=False):
+    """`text` takes the place of the `sections` of a `file`. `tables` are CSV texts by their file names. Each of the
+    `samples` is a `Sample` of `trial/job.py`; the first one is tried."""
+
+    route: Required[str]
+    file: Required[str]
+    sections: Required[list[str]]
+    text: Required[str]
+    tables: dict[str, str]
+    samples: list[dict[str, object]]
+
+
+class SaveRequest(WorkRequest, OnBehalf, total=False):
+    """`versions` are those of the file and of the tables when they were opened. Each sample becomes a test. With
+    `draft` and `revision` an earlier draft is replaced."""
+
+    versions: Required[dict[str, str]]
+    draft: str
+    revision: int
+
+
+class DocumentJson(TypedDict):
+    name: str
+    data: str
+
+
+class SampleJson(DocumentJson):
+    headers: dict[str, str]
+    wanted: dict[str, DocumentJson]
+
+
+class OpenedWork(TypedDict):
+    """`files` have sections of the route. `tables` can be edited, and `other_tables` not. `samples` are those of the
+    route's tests."""
+
+    route: str
+    routes: list[str]
+    file: str
+    files: list[str]
+    sections: list[str]
+    text: str
+    versions: dict[str, str]
+    tables: dict[str, str]
+    other_tables: list[str]
+    samples: list[SampleJson]
+    max_sample_bytes: int
+
+
+class FieldNode(TypedDict, total=False):
+    """A field of a sample, with all its occurrences. `step` is its part of a path: `.Name`, `["@id"]`, `[@role=BY]`.
+    A node without `key` is one item of its list. `count` is the number of items of a list."""
+
+    key: str
+    step: Required[str]
+    values: list[str]
+    count: int
+    is_unused: bool
+    children: "list[FieldNode]"
+
+
+class InputTree(TypedDict):
+    """The body that these maps get."""
+
+    maps: list[str]
+    root: FieldNode
+    is_cut: bool
+
+
+class MissedRow(TypedDict):
+    """The row that a lookup lacks, with the cells that are known."""
+
+    table: str
+    cells: dict[str, str]
+
+
+class FaultCase(TypedDict):
+    problem: str
+    item: str
+    content: str
+    row: NotRequired[MissedRow]
+
+
+class Fault(TypedDict):
+    """The errors of one place. `line` is 0 outside the excerpt and its tables; `place` names the field or the file."""
+
+    severity: str
+    code: str
+    table: str
+    line: int
+    place: str
+    count: int
+    cases: list[FaultCase]
+
+
+Mark = Literal["", "other", "missing", "extra"]
+ResultRow = tuple[int, str | int, str, Mark, str]
+"""The depth, the key, the value, how it differs, and the wanted value."""
+
+
+class Output(TypedDict):
+    """The first of `count` bodies for a target; without a target the last body of the route. `map` has made it."""
+
+    target: str
+    map: str
+    format: str
+    count: int
+    rows: list[ResultRow]
+    text: str
+    is_cut: bool
+    differences: int | None
+
+
+class Tried(TypedDict, total=False):
+    """With `lacks_data` the request must be repeated with the data of its samples. `starter` is the first text of a new
+    route, which was tried in place of an empty one."""
+
+    lacks_data: bool
+    starter: str
+    faults: list[Fault]
+    inputs: list[InputTree]
+    outputs: list[Output]
+    notes: list[str]
+
+
+class OfferedKey(TypedDict):
+    source: str
+    rule: str
+    csv: str
+
+
+class Offer(TypedDict):
+    """A lookup for a value that looks like a code, with the fields that may be its key."""
+
+    file: str
+    section: str
+    keys: list[OfferedKey]
+
+
+class Suggested(TypedDict):
+    text: str
+    offers: dict[str, Offer]
+
+
+class Saved(TypedDict):
+    """The files that were written, with the new `sections` and `versions`; or the files of a draft."""
+
+    route: str
+    files: list[str]
+    draft: NotRequired[str]
+    revision: NotRequired[int]
+    sections: NotRequired[list[str]]
+    versions: NotRequired[dict[str, str]]

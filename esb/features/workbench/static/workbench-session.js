@@ -1,0 +1,162 @@
+// The work on one route: its text, tables and samples, their storage in the browser, and the requests to the server.
+
+import { Shelf } from "./workbench-parts.js";
+
+function randomId() {
+  return crypto.getRandomValues(new Uint32Array(4)).join("-");
+}
+
+function sameLines(one, other) {
+  const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean).sort().join("\n");
+  return lines(one) === lines(other);
+}
+
+// The text of a document; null when it is not UTF-8.
+export function decodeText(data) {
+  try {
+    const text = new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.from(atob(data), (letter) => letter.charCodeAt(0)));
+    return text.includes("\0") ? null : text;
+  } catch {
+    return null;
+  }
+}
+
+// `base` is the state on disk, and `saved` that of the last save, which in a bus is a draft.
+export class Session {
+  constructor({ work, csrf, owner }, complain) {
+    Object.assign(this, { opened: work, csrf, complain, samples: [], sent: new Set() });
+    this.shelf = new Shelf([...owner, work.route, work.file]);
+    this.reset();
+  }
+
+  reset() {
+    const { route, sections, text, tables, versions } = this.opened;
+    this.work = { route, sections, text, versions, tables: { ...tables }, base: { text, tables }, saved: { text, tables }, starter: text ? null : "" };
+  }
+
+  // Takes over the work of the last visit. Returns false when it is an edit of a text that has changed on disk since.
+  async restore() {
+    const [work, samples] = await Promise.all([this.shelf.read("work"), this.shelf.read("samples")]);
+    await this.#restoreSamples(samples ?? { list: [], removed: [] });
+    if (!work) return true;
+    const { text, tables, versions, sections, file } = this.opened, changed = this.#listChanged(work.tables, work.base.tables);
+    const isOnDisk = (name) => tables[name] === changed[name] || (!(name in tables) && this.opened.other_tables.includes(name));
+    const isUnchanged = work.text === work.base.text || work.text === work.starter || sameLines(work.text, text);
+    if (isUnchanged && Object.keys(changed).every(isOnDisk) && !(work.draft && work.versions[file] === versions[file])) return true;
+    this.work = { ...work, tables: { ...tables, ...changed }, base: { text: work.base.text, tables } };
+    const own = Object.fromEntries(Object.keys(changed).map((name) => [name, work.versions[name]]).filter(([, version]) => version));
+    const isSameFile = work.versions[file] === versions[file], fits = isSameFile || sameLines(work.base.text, text);
+    this.work.versions = { ...versions, ...own, ...(fits ? {} : { [file]: work.versions[file] }) };
+    if (fits && !isSameFile) this.work.sections = sections;
+    return fits;
+  }
+
+  // A stored message is kept by its id only, so that the rights and the masks of today hold for it.
+  async #restoreSamples({ list, chosen, removed }) {
+    this.removed = removed;
+    for (const sample of list) {
+      const taken = sample.message && await this.takeMessage(sample.message).catch((error) => this.complain(`${sample.name}: ${error.message}`));
+      if (taken || !sample.message) this.samples.push({ ...sample, ...taken, wanted: sample.wanted });
+    }
+    for (const test of this.opened.samples) {
+      const same = this.samples.find((sample) => sample.data === test.data);
+      const wanted = Object.fromEntries(Object.entries(test.wanted).map(([target, document]) => [target, { ...document, id: randomId() }]));
+      if (same) same.isKept = false;
+      else if (!removed.includes(test.name)) this.samples.push({ ...test, wanted, id: randomId(), isFromTest: true });
+    }
+    this.sample = this.samples[chosen] ?? this.samples[0];
+  }
+
+  #listChanged(tables, base) {
+    return Object.fromEntries(Object.entries(tables).filter(([name, text]) => text !== base[name]));
+  }
+
+  get isUntouched() {
+    return this.work.text === this.work.starter;
+  }
+
+  get hasChanges() {
+    const { text, tables, saved } = this.work;
+    return (text !== saved.text && !this.isUntouched) || Object.keys(this.#listChanged(tables, saved.tables)).length > 0;
+  }
+
+  storeWork() {
+    this.#store("work", this.work);
+  }
+
+  storeSamples() {
+    const list = this.samples.filter((sample) => !sample.isFromTest).map((sample) => (sample.message ? { ...sample, data: "", headers: {} } : sample));
+    this.#store("samples", { list, chosen: this.samples.indexOf(this.sample), removed: this.removed });
+  }
+
+  #store(name, value) {
+    this.shelf.write(name, value).catch(() => {
+      if (!this.hasComplained) this.complain("This browser does not store the work: a reload loses the samples and all that is not saved.");
+      this.hasComplained = true;
+    });
+  }
+
+  async #request(path, body) {
+    const options = body && { method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json", "X-CSRF-Token": this.csrf } };
+    const response = await fetch(path, options).catch(() => {
+      throw new Error("The server does not answer. Your work stays in this browser.");
+    });
+    const answer = await response.json().catch(() => ({}));
+    if (response.ok) return answer;
+    const text = response.status === 401 ? "Your session has ended. Sign in again; your work stays in this browser." : answer.detail ?? answer.title;
+    throw new Error(text ?? `The server answers with ${response.status}.`);
+  }
+
+  async takeMessage(message) {
+    return { ...await this.#request(`/ui/workbench/messages/${encodeURIComponent(message)}`), message, id: randomId() };
+  }
+
+  // A file or a pasted text as a document.
+  async readDocument(blob, name) {
+    const most = this.opened.max_sample_bytes;
+    if (blob.size > most) throw new Error(`${name} has ${blob.size.toLocaleString("en")} bytes, and a sample may have ${most.toLocaleString("en")}. Use a part of it.`);
+    if (!blob.size) throw new Error(`${name} is empty.`);
+    const reader = new FileReader();
+    await new Promise((resolve, reject) => Object.assign(reader, { onload: resolve, onerror: () => reject(reader.error) }).readAsDataURL(blob));
+    return { id: randomId(), name, data: reader.result.slice(reader.result.lastIndexOf(",") + 1) };
+  }
+
+  #describe(samples, withData) {
+    const { route, sections, text, tables, base } = this.work;
+    const document = ({ id, name, data }) => ({ id, name, data: withData || !this.sent.has(id) ? data : undefined });
+    const wanted = (sample) => Object.fromEntries(Object.entries(sample.wanted).map(([target, item]) => [target, document(item)]));
+    return {
+      route, file: this.opened.file, sections, text, tables: this.#listChanged(tables, base.tables),
+      samples: samples.map((sample) => ({ ...document(sample), headers: sample.headers, wanted: wanted(sample) })),
+    };
+  }
+
+  // The server remembers a sample, so an edit sends only the text.
+  async trySample(sample) {
+    const send = (withData) => this.#request("/workbench/try", { ...this.#describe(sample ? [sample] : [], withData), ...(this.isUntouched ? { text: "" } : {}) });
+    const documents = sample ? [sample, ...Object.values(sample.wanted)] : [];
+    let tried = await send(false);
+    if (tried.lacks_data) tried = await send(true);
+    for (const { id } of documents) this.sent.add(id);
+    return tried;
+  }
+
+  suggest(samples) {
+    return this.#request("/workbench/suggest", { ...this.#describe(samples, true), ...(this.isUntouched ? { text: "" } : {}) });
+  }
+
+  async save(tests) {
+    const { work } = this, { versions, draft, revision } = work, now = { text: work.text, tables: { ...work.tables } };
+    const saved = await this.#request("/workbench/save", { ...this.#describe(tests, true), versions, draft, revision });
+    Object.assign(work, { saved: now, starter: null, draft: saved.draft, revision: saved.revision });
+    for (const sample of tests) sample.isKept = Boolean(saved.draft); // each save of a draft needs its tests again
+    if (!saved.draft) {
+      Object.assign(work, { route: saved.route, base: now, sections: saved.sections, versions: { ...versions, ...saved.versions } });
+      Object.assign(this.opened, { route: saved.route, ...now, sections: work.sections, versions: work.versions });
+      this.shelf.prefix[2] = saved.route;
+    }
+    this.storeWork();
+    this.storeSamples();
+    return saved;
+  }
+}

@@ -1,0 +1,650 @@
+// The workbench: joins the sample, the editor and the result, and follows each edit with a trial on the server.
+
+import { Editor, listCompletions, openCall } from "./workbench-editor.js";
+import { counted, CsvTable, element, Grid, RowList, showChips } from "./workbench-parts.js";
+import * as paths from "./workbench-paths.js";
+import { decodeText, Session } from "./workbench-session.js";
+
+const TYPING_PAUSE_MS = 60;
+const SHOWN_CASES = 3;
+const MARK_WORDS = { other: "wanted", missing: "missing", extra: "not wanted" };
+const byId = (id) => document.getElementById(id);
+const setup = JSON.parse(byId("bench").dataset.setup);
+const session = new Session(setup, (text) => announce("failing", text));
+const view = { tried: { faults: [], notes: [] }, inputs: [], outputs: [], target: "", table: "", asText: false, isStale: false, tones: new Map() };
+const editor = new Editor(byId("editor"), { complete, change: followEdit, move: followCursor });
+const fields = new RowList(byId("fields"), { choose: insertField, point: showFieldHelp });
+const result = new RowList(byId("result"), { choose: goToField });
+const grid = new Grid(byId("grid"), (table) => changeTable(view.table, table));
+let outline = new paths.Outline("");
+
+function button(text, click, style = "") {
+  return element("button", { type: "button", class: `button ${style}`, click }, text);
+}
+
+function announce(tone, text, ...actions) {
+  const close = button("Close", () => byId("message").replaceChildren(), "plain");
+  byId("message").replaceChildren(element("div", { class: `notice ${tone}` }, element("div", {}, text), ...actions, close));
+}
+
+// A handler whose error is shown. Its button waits meanwhile.
+function guarded(action) {
+  let isBusy = false;
+  return async (...given) => {
+    if (isBusy) return;
+    isBusy = true;
+    byId("message").replaceChildren();
+    try {
+      await action(...given);
+    } catch (error) {
+      announce("failing", error.message);
+    }
+    isBusy = false;
+  };
+}
+
+// Trials
+
+const trials = { timer: 0, isRunning: false, round: 0 };
+
+function scheduleTrial(delay = TYPING_PAUSE_MS) {
+  trials.round++;
+  byId("bench").dataset.busy = "";
+  clearTimeout(trials.timer);
+  trials.timer = setTimeout(runTrials, delay);
+}
+
+// One request at a time: the chosen sample first, then the others for their marks.
+async function runTrials() {
+  if (trials.isRunning) return;
+  const { round } = trials, { sample } = session;
+  const slow = setTimeout(() => byId("verdict").replaceChildren(state("waiting", "working …")), 700);
+  trials.isRunning = true;
+  try {
+    const tried = await session.trySample(sample).finally(() => clearTimeout(slow));
+    if (sample === session.sample) showTried(tried, round === trials.round);
+    for (const other of session.samples.filter((item) => item !== sample)) {
+      if (round === trials.round) view.tones.set(other.id, toneOf(await session.trySample(other)));
+    }
+    showSamples();
+  } catch (error) {
+    showTried({ faults: [{ severity: "error", line: 0, count: 1, cases: [{ problem: error.message }] }], inputs: [], outputs: [], notes: [] }, false);
+  }
+  trials.isRunning = false;
+  if (round === trials.round) delete byId("bench").dataset.busy;
+  else runTrials();
+}
+
+function countErrors({ faults }) {
+  return faults.filter((fault) => fault.severity === "error").reduce((sum, fault) => sum + fault.count, 0);
+}
+
+function toneOf(tried) {
+  const compared = tried.outputs.filter((output) => output.differences !== null);
+  return countErrors(tried) ? "failing" : compared.some((output) => output.differences) ? "attention" : compared.length ? "ok" : "";
+}
+
+// While the text cannot be loaded, the last tree and the last result stay.
+function showTried(tried, isCurrent) {
+  if (tried.starter && session.isUntouched && isCurrent && tried.starter !== editor.text) {
+    session.work.starter = tried.starter;
+    loadText(tried.starter);
+  }
+  const keepsLast = view.sampleId === session.sample?.id && countErrors(tried) > 0;
+  if (tried.inputs.length || !keepsLast) view.inputs = tried.inputs.map((input) => ({ ...input, root: paths.linkNodes(input.root) }));
+  for (const input of tried.inputs.length ? view.inputs : []) paths.markOtherChoices(outline, input);
+  view.isStale = keepsLast && !tried.outputs.length;
+  if (!view.isStale) view.outputs = tried.outputs;
+  Object.assign(view, { tried, sampleId: session.sample?.id });
+  view.tones.set(view.sampleId, toneOf(tried));
+  showSamples();
+  followCursor();
+  showFaults();
+  showResult();
+}
+
+// The text
+
+function loadText(text) {
+  session.work.text = text;
+  outline = new paths.Outline(text);
+  editor.load(text, outline.sections.find((section) => section.kind === "map")?.end ?? 0);
+  showFiles();
+  followCursor();
+}
+
+function followEdit() {
+  session.work.text = editor.text;
+  outline = new paths.Outline(editor.text);
+  noteChange();
+}
+
+function noteChange() {
+  session.storeWork();
+  showFiles();
+  scheduleTrial();
+}
+
+// The map of the cursor, with the tree that it reads and its variables.
+function placeOfCursor() {
+  const section = outline.sectionAt(editor.cursor), map = section?.kind === "map" ? section.name : "";
+  const top = outline.usesOf(map)[0]?.map, input = view.inputs.find(({ maps }) => maps.includes(top)) ?? view.inputs[0];
+  return { section, map, input, variables: paths.variablesAt(outline, map, editor.cursor, input?.root) };
+}
+
+function complete(string) {
+  const key = editor.text.slice(0, string.start - string.quote.length).match(/([\w-]*)\s*=\s*$/)?.[1], { map, variables } = placeOfCursor();
+  const isInBraces = /\{[^}]*$/.test(editor.text.slice(editor.text.lastIndexOf("\n", string.start) + 1, string.start));
+  if ((map && isInBraces && key === "text") || (!map && key !== "map" && string.quote[0] === '"') || (map && key === undefined && !isInBraces)) return [];
+  const values = outline.lookupOption("value");
+  const lookups = [...outline.lookupOption("key")].map(([name, column]) => ({ name, help: `${name}: finds ${values.get(name) ?? "a row"} by ${column ?? "its key"}` }));
+  const maps = outline.sections.filter((section) => section.kind === "map" && !section.above.length).map((section) => section.name);
+  const before = string.quote[0] === '"' ? string.before.replace(/\\(["\\])/g, "$1") : string.before;
+  return listCompletions(before, { variables, functions: setup.functions, lookups, maps, key: isInBraces ? key : "" });
+}
+
+function followCursor() {
+  const string = paths.stringAt(editor.text, editor.cursor), name = string && openCall(string.before), { map, variables } = placeOfCursor();
+  const usual = string ? "Click a field of the sample, or press Ctrl+Space for paths and functions." : "Click a field of the sample to add it, or write name = 'expression'.";
+  const place = !session.sample ? "Begin with a sample." : variables.has("item") ? `Here item is ${variables.get("item").help}.` : map ? usual : "from and to say where messages come from and go to; do lists the steps.";
+  const help = editor.offers[editor.chosen]?.help ?? setup.functions.find((item) => item.name === name)?.help ?? place;
+  byId("help-line").textContent = view.table ? `lookups/${view.table}. Cells can be pasted from a spreadsheet.` : help;
+  showFields();
+}
+
+// Adds a line at the cursor, or at the end of a map, and selects its part from `first` to `last`.
+function addLine(line, { at, first = line.length, last = first, isInPlace = false }) {
+  const { text } = editor, start = text.lastIndexOf("\n", at - 1) + 1, end = `${text}\n`.indexOf("\n", at);
+  const isBlank = !text.slice(start, end).trim(), gap = isBlank && !isInPlace && /^\n(#.*\n)*\[/.test(text.slice(end));
+  const offset = isBlank ? start : end + 1;
+  editor.replace(isBlank ? start : end, end, (isBlank ? "" : "\n") + line + (gap ? "\n" : ""));
+  editor.select(offset + first, offset + last);
+  return offset;
+}
+
+// Adds the line of a list and the map of its items. The cursor goes to that map, or to an empty `each`.
+function addList(key, wish, each, at) {
+  const name = outline.freeMapName(wish.replace(/ies$/, "y").replace(/(?<!s)s$/, ""));
+  const line = `${key} = { each = '${each}', map = "${name}" }`, offset = addLine(line, { at });
+  const { end } = outline.sections.findLast((section) => section.kind === "map" && section.name === outline.sectionAt(offset).name);
+  editor.replace(end, end, `\n\n[map.${name}]`);
+  editor.select(each ? editor.cursor : offset + line.indexOf("'', map") + 1);
+}
+
+// The sample
+
+function showFields() {
+  const { input, variables } = placeOfCursor(), word = byId("find").value.trim().toLowerCase(), item = variables.get("item")?.node;
+  const look = [input, word, item, session.sample];
+  if (view.fieldsLook?.every((part, at) => part === look[at])) return;
+  view.fieldsLook = look;
+  const matches = (node) => [node.key ?? node.step, ...node.values ?? []].some((text) => text.toLowerCase().includes(word));
+  const list = (node, depth, isFound) => {
+    const inner = (node.children ?? []).flatMap((child) => list(child, depth + 1, isFound || matches(node)));
+    const parts = [["name", node.key ?? node.step], ["tag", node.count === undefined ? "" : `${node.count}×`], ["tag", node === item ? "item" : ""], ["value", node.values?.join(", ")]];
+    const style = `${node.is_unused ? "is-unused" : ""} ${node === item ? "is-item" : ""}`;
+    const row = { id: node.chain.map((one) => one.step).join(""), depth, isBranch: inner.length > 0, style, parts, node };
+    return isFound || inner.length || matches(node) ? [row, ...inner] : [];
+  };
+  const roots = !input ? [] : input.root.count === undefined && input.root.children ? input.root.children : [input.root];
+  fields.show(roots.flatMap((node) => list(node, 0, false)));
+  const countUnused = (node) => (node.children ?? []).reduce((sum, child) => sum + countUnused(child), node.is_unused ? 1 : 0);
+  const unused = input ? countUnused(input.root) : 0;
+  Object.assign(byId("unused"), { hidden: !unused, textContent: `○ ${unused} unused` });
+  byId("sample-title").textContent = input && input !== view.inputs[0] ? `Input of ${input.maps[0]}` : "Sample";
+  byId("find").hidden = !input;
+  if (item && item.step !== view.itemStep && !byId("fields").matches(":hover")) fields.scrollTo(".is-item");
+  view.itemStep = item?.step;
+  showFieldHelp();
+}
+
+function showFieldHelp(row) {
+  const { input, variables } = placeOfCursor(), cut = input?.is_cut ? " Only the first fields are shown." : "";
+  const usual = session.sample?.is_masked ? "Hidden values are replaced." : "A click inserts the path of a field.";
+  const empty = session.sample && view.sampleId === session.sample.id ? "The fields are shown when the route can read the sample." : "";
+  byId("field-help").textContent = row && input ? paths.pathOf(row.node, variables) : input ? usual + cut : empty;
+}
+
+function insertField(row, event) {
+  showTable("");
+  const { node } = row, typed = paths.stringAt(editor.text, editor.cursor), end = editor.area.selectionEnd;
+  const isValue = typed && /[=[,]\s*$/.test(editor.text.slice(0, typed.start - typed.quote.length));
+  const string = isValue && (end > editor.cursor || !/[\w\])"]$/.test(typed.before)) ? typed : null;
+  const isList = (node.count !== undefined && node.children) || (event.shiftKey && row.isBranch);
+  if (!string && !isList && !node.values) return fields.toggle(row);
+  if (!string && !placeOfCursor().map) {
+    const first = outline.sections.find((section) => section.kind === "map");
+    if (!first) return announce("attention", 'This route has no map. Write [map.NAME], and add the step { map = "NAME" } to the route.');
+    editor.select(first.end);
+  }
+  const path = paths.pathOf(node, placeOfCursor().variables), start = editor.cursor;
+  if (string) {
+    editor.replace(start, end, paths.escapeFor(string.quote, path));
+    return editor.select(editor.cursor);
+  }
+  const named = node.chain.filter((one) => !paths.isChoice(one)), own = named.at(-1).key.replace(/^@/, "");
+  const wish = /^\d+$/.test(own) ? named.slice(1).map((one) => one.key).join("_") : own;
+  const taken = new Set(outline.entriesOf(placeOfCursor().map).map((entry) => entry.names[0]));
+  let name = wish;
+  for (let number = 2; taken.has(name); number++) name = `${wish}${number}`;
+  const key = paths.formatKey(name), at = typed ? typed.end : start;
+  if (isList) addList(key, name, path, at);
+  else addLine(`${key} = '${path}'`, { at, first: 0, last: key.length });
+}
+
+function showSamples() {
+  const choose = (sample) => () => changeSamples(sample);
+  showChips(byId("samples"), session.samples.map((sample) => (
+    { text: sample.name, tone: view.tones.get(sample.id), isChosen: sample === session.sample, choose: choose(sample) })));
+  byId("no-sample").hidden = Boolean(session.sample);
+  byId("edit-sample").hidden = byId("add-sample").hidden = !session.sample;
+}
+
+function changeSamples(chosen) {
+  session.sample = chosen;
+  session.storeSamples();
+  showSamples();
+  scheduleTrial(0);
+}
+
+function addSample(document, old) {
+  const wanted = old?.wanted ?? (view.earlyWanted ? { "": view.earlyWanted } : {}), sample = { headers: old?.headers ?? {}, ...document, wanted };
+  view.earlyWanted = undefined;
+  if (old?.isFromTest) session.removed.push(old.name);
+  session.samples.splice(old ? session.samples.indexOf(old) : Infinity, old ? 1 : 0, sample);
+  changeSamples(sample);
+}
+
+function removeSample(sample) {
+  session.removed.push(sample.name);
+  session.samples.splice(session.samples.indexOf(sample), 1);
+  changeSamples(session.samples[0]);
+}
+
+function chosenOutput() {
+  return view.outputs.find((output) => output.target === view.target) ?? view.outputs[0];
+}
+
+// A wanted result that was given before the route had a target belongs to the first one.
+function wantedKey() {
+  const output = chosenOutput(), wanted = session.sample?.wanted ?? {}, isFirst = output === view.outputs[0];
+  if (!output?.target) return Object.keys(wanted)[0] ?? "";
+  return output.target in wanted || !isFirst ? output.target : "";
+}
+
+function setWanted(document) {
+  const { sample } = session;
+  if (!sample) view.earlyWanted = document;
+  else if (document) sample.wanted[wantedKey()] = document;
+  else delete sample.wanted[wantedKey()];
+  if (sample) sample.isFromTest = false;
+  showResult();
+  changeSamples(sample);
+}
+
+function openDialog(dialog) {
+  dialog.returnValue = "";
+  dialog.showModal();
+  return new Promise((resolve) => { dialog.addEventListener("close", () => resolve(dialog.returnValue), { once: true }); });
+}
+
+// Asks for a text, a file or a stored message. Gives the document, null to remove the old one, or nothing.
+async function askDocument(title, name, old, takesMessage) {
+  const dialog = byId("document"), form = dialog.querySelector("form"), { text, file, message } = form.elements;
+  form.reset();
+  text.value = (old && decodeText(old.data)) ?? "";
+  const shown = text.value;
+  byId("document-title").textContent = title;
+  form.querySelector("[value=remove]").hidden = !old;
+  if (message) byId("by-id").hidden = !takesMessage;
+  file.onchange = () => dialog.close("use");
+  const answer = await openDialog(dialog);
+  if (answer !== "use") return answer ? null : undefined;
+  if (file.files[0]) return session.readDocument(file.files[0], file.files[0].name);
+  if (message?.value.trim()) return session.takeMessage(message.value.trim());
+  return text.value === shown ? undefined : session.readDocument(new Blob([text.value]), old?.name ?? name);
+}
+
+async function editSample(old) {
+  let number = 1;
+  while (session.samples.some((sample) => sample.name === `sample ${number}`)) number++;
+  const document = await askDocument(old ? old.name : "Add a sample", `sample ${number}`, old, !old);
+  if (document) addSample(document, old);
+  if (document === null) removeSample(old);
+}
+
+async function editWanted() {
+  const document = await askDocument("The wanted result", "wanted", session.sample?.wanted[wantedKey()] ?? view.earlyWanted, false);
+  if (document !== undefined) setWanted(document ?? undefined);
+}
+
+// Takes the files that are chosen in the field or dropped on the pane.
+function acceptFiles(input, pane, take) {
+  const read = guarded(async (files) => {
+    for (const file of files) take(await session.readDocument(file, file.name));
+  });
+  input.addEventListener("change", () => read([...input.files]).then(() => { input.value = ""; }));
+  for (const name of ["dragover", "dragleave", "drop"]) {
+    pane.addEventListener(name, (event) => {
+      event.preventDefault();
+      pane.classList.toggle("is-target", name === "dragover");
+      if (name === "drop") read([...event.dataTransfer.files]);
+    });
+  }
+}
+
+// The result
+
+function state(tone, text) {
+  return element("span", { class: `state ${tone}` }, text);
+}
+
+function listResultRows(output) {
+  const path = [];
+  return output.rows.map(([depth, key, value, mark, wanted], at) => {
+    path.splice(depth, Infinity, key);
+    const name = typeof key === "number" ? `item ${key + 1}` : key;
+    const parts = [["name", name], ["value", value], ["tag", output.rows[at + 1]?.[0] > depth ? "" : MARK_WORDS[mark]], ["wish", wanted]];
+    return { id: JSON.stringify(path), path: [...path], depth, isBranch: output.rows[at + 1]?.[0] > depth, style: mark, parts };
+  });
+}
+
+function showVerdict(output) {
+  const errors = countErrors(view.tried), differences = view.isStale ? null : output?.differences ?? null;
+  const next = element("button", { type: "button", class: "chip attention", title: "Go to the next difference", click: showNextDifference }, counted(differences ?? 0, "difference"));
+  byId("verdict").replaceChildren(...[
+    errors > 0 && state("failing", counted(errors, "error")), differences > 0 && next, differences === 0 && !errors && state("ok", "✓ as wanted"),
+  ].filter(Boolean));
+}
+
+function showNextDifference() {
+  view.asText = false;
+  showResult();
+  result.moveToNext((row) => row.style && !row.isBranch);
+}
+
+function showResult() {
+  const output = chosenOutput(), wanted = session.sample?.wanted[wantedKey()] ?? view.earlyWanted, asText = Boolean(view.asText && output?.text);
+  const choose = (change) => () => {
+    Object.assign(view, change);
+    showResult();
+  };
+  showChips(byId("targets"), view.outputs.length < 2 ? [] : view.outputs.map(({ target }) => ({ text: target, isChosen: target === output.target, choose: choose({ target }) })));
+  showChips(byId("views"), output?.text ? [false, true].map((is) => ({ text: is ? "Text" : "Fields", isChosen: is === asText, choose: choose({ asText: is }) })) : []);
+  result.show(output && !asText ? listResultRows(output) : []);
+  byId("result").classList.toggle("is-stale", view.isStale);
+  Object.assign(byId("result-text"), { hidden: !asText, textContent: asText ? output.text : "" });
+  showVerdict(output);
+  const notes = [
+    output && view.isStale && "This is the last result before the error.",
+    output && !view.isStale && countErrors(view.tried) && "Incomplete: the bus would not deliver this.",
+    output?.count > 1 && `This is the first of ${output.count} deliveries.`, output?.is_cut && "Only the first fields are shown.", ...view.tried.notes,
+  ];
+  byId("notes").replaceChildren(...notes.filter(Boolean).map((text) => element("p", {}, text)));
+  byId("no-wanted").hidden = Boolean(wanted);
+  byId("no-wanted").classList.toggle("is-small", Boolean(output) && !session.isUntouched);
+  byId("wanted").hidden = !wanted;
+  const lacksField = output?.rows.some(([, , , mark]) => mark === "missing");
+  byId("wanted").firstChild.textContent = wanted ? `${wanted.name}${lacksField ? ": click a missing field" : " is the wanted result"}` : "";
+  const isNext = Boolean(wanted && session.sample && session.isUntouched);
+  byId("suggest").classList.toggle("primary", isNext);
+  byId("save").classList.toggle("primary", !session.isUntouched);
+}
+
+function goToField(row) {
+  const isMissing = row.style === "missing";
+  goToPath((isMissing ? result.rows.slice(result.rows.indexOf(row)).find((item) => !item.isBranch) : row).path, isMissing);
+}
+
+// Goes to the line of a field of the result, or adds the line of a missing one in place of its GAP.
+function goToPath(path, isMissing = true) {
+  const map = chosenOutput()?.map || outline.uses.find((use) => !use.within)?.map;
+  if (!outline.find("map", map)) return;
+  showTable("");
+  const { entry, map: owner, names, hasItems } = paths.locateResult(outline, map, path);
+  if (entry) return editor.select(entry.valueStart + (entry.written ? 1 : 0), entry.valueStart + (entry.written ? entry.written.length - 1 : 0));
+  if (!isMissing || !names.length) return;
+  const plain = (text) => text.replace(/\[\]|^rows\./g, ""), place = plain(path.filter((key) => typeof key === "string").join("."));
+  const fault = view.tried.faults.find((item) => item.code === "GAP" && `${place}.`.startsWith(`${plain(item.place)}.`));
+  const gap = fault && findMark(fault), section = gap ? outline.sectionAt(gap.start) : outline.find("map", owner);
+  const key = names.slice(section.above.length).map(paths.formatKey).join(".");
+  if (gap) editor.replace(gap.start, gap.end, "");
+  if (hasItems) addList(key, names.at(-1), "", gap?.start ?? section.end);
+  else addLine(`${key} = ''`, { at: gap?.start ?? section.end, first: key.length + 4, isInPlace: Boolean(gap) });
+}
+
+// Problems
+
+function goToFault({ table, line }) {
+  showTable(table in session.work.tables ? table : "");
+  if (view.table) return grid.focus(line - 1);
+  const lines = editor.text.split("\n"), start = lines.slice(0, line - 1).reduce((sum, text) => sum + text.length + 1, 0);
+  editor.select(start + (lines[line - 1]?.match(/^[^#']*'[^']*(?=')/)?.[0] ?? lines[line - 1] ?? "").length);
+}
+
+// The button that mends a fault: it adds the rows that a lookup lacks, creates a lookup, or confirms a guess.
+function findRemedy(fault) {
+  const rows = fault.cases.map((item) => item.row).filter(Boolean), line = (!fault.table && editor.text.split("\n")[fault.line - 1]) || "";
+  if (rows.length && rows[0].table in session.work.tables) return button(rows.length > 1 ? "Add the rows" : "Add the row", () => addRows(rows));
+  if (rows.length && setup.inBus) return element("a", { href: `/ui/tables/${encodeURIComponent(rows[0].table)}`, target: "_blank" }, "Open the table");
+  const unknown = [...line.matchAll(/\blookup\(\s*\\?"([a-z0-9][\w-]*)\\?"/g)].find(([, name]) => !outline.find("lookup", name));
+  if (fault.code === "E355" && unknown) return button(`Create ${unknown[1]}`, () => createLookup(unknown[1]));
+  const mark = /^(GUESS|GAP)$/.test(fault.code) && findMark(fault);
+  return mark && element(
+    "div", { class: "row" }, mark.rule && button("Use a lookup", guarded(() => useOffer(fault))),
+    fault.code === "GAP" ? button("Write it", () => goToPath(fault.place.split(/\.|(\[\])/).filter(Boolean).map((key) => (key === "[]" ? 0 : key))))
+      : button("It is right", () => settleMark(fault)),
+  );
+}
+
+// The comment of a GUESS or a GAP with the offer of a lookup that belongs to it. `field` is the line of a guessed rule.
+function findMark({ code, place }) {
+  const { text } = editor, comment = paths.listTokens(text).find((token) => token.text.replace(/^#\s*/, "").startsWith(`${code} ${place}:`));
+  if (!comment) return null;
+  const start = text.lastIndexOf("\n", comment.start) + 1, before = text.slice(start, comment.start).trimEnd();
+  const [offer, rule] = (!before && text.slice(comment.end).match(/^\n# if it is a code: (.*)/)) || [""], end = comment.end + offer.length;
+  const next = code === "GUESS" && !before ? text.slice(end).match(/^\n[^#\n].*/)?.[0] ?? "" : "";
+  return { start, end: end + next.length, rule, field: before || next.slice(1) };
+}
+
+// Puts a rule in place of a mark; without one the guessed rule stays.
+function settleMark(fault, rule) {
+  showTable("");
+  const mark = findMark(fault);
+  if (!mark) return;
+  const text = rule ?? mark.field;
+  editor.replace(mark.start, mark.end + (text ? 0 : 1), text);
+  editor.select(mark.start + text.length);
+}
+
+async function useOffer(fault) {
+  const { rule } = findMark(fault), name = rule.match(/lookup\(\\?"([\w-]+)/)?.[1], offer = session.work.offers?.[name];
+  if (!offer || outline.find("lookup", name)) return settleMark(fault, rule);
+  const describe = (csv) => new CsvTable(csv).rows.slice(1, 5).map(({ cells }) => cells.join(" → ")).join(", ");
+  byId("offer-title").textContent = `A lookup for ${fault.place}`;
+  byId("offer").querySelector("fieldset div").replaceChildren(...offer.keys.map((key, at) => element(
+    "label", {}, element("input", { type: "radio", name: "key", value: at, checked: at ? undefined : "" }),
+    element("code", {}, key.source), element("small", {}, describe(key.csv)),
+  )));
+  if (await openDialog(byId("offer")) !== "use") return;
+  const key = offer.keys[byId("offer").querySelector(":checked").value];
+  settleMark(fault, key.rule);
+  session.work.tables[offer.file] = key.csv;
+  appendSection(offer.section);
+}
+
+function drawFault(fault) {
+  const isShown = fault.line && (!fault.table || fault.table in session.work.tables);
+  const cases = fault.cases.slice(0, SHOWN_CASES).map(({ problem, item, content }, at) => element(
+    "p", {}, !at && fault.place && element("strong", {}, `${fault.place} `), problem, " ", !at && fault.code && element("span", { class: "tag" }, fault.code),
+    item && element("span", { class: "content", title: content }, `in ${item}: ${content}`),
+  ));
+  const more = fault.count > cases.length && element("p", { class: "quiet" }, `and in ${counted(fault.count - cases.length, "more item")}`);
+  return element(
+    "div", { class: `fault ${fault.severity === "error" ? "failing" : "attention"}` },
+    isShown ? button(`Line ${fault.line}`, () => goToFault(fault), "plain") : element("span"), element("div", {}, ...cases, more), findRemedy(fault),
+  );
+}
+
+function showFaults() {
+  const { faults } = view.tried, own = faults.filter((fault) => !fault.table).reverse();
+  editor.markLines(new Map(own.map((fault) => [fault.line, fault.severity === "error" ? "failing" : "attention"])));
+  byId("faults").replaceChildren(...faults.map(drawFault));
+  byId("faults").hidden = !faults.length;
+}
+
+function goToNextFault() {
+  const faults = view.tried.faults.filter((fault) => fault.line && !fault.table).sort((one, other) => one.line - other.line);
+  if (faults.length) goToFault(faults.find((fault) => fault.line > editor.line) ?? faults[0]);
+}
+
+// Lookups
+
+function showFiles() {
+  const { tables, draft } = session.work, { file, files, route, other_tables: others } = session.opened, { hasChanges } = session;
+  const named = [...new Set(outline.lookupOption("csv").values())], shorten = (name) => name.replace(`${route}-`, "").replace(/\.csv$/, "");
+  showChips(byId("files"), [
+    { text: "Map", isChosen: !view.table, choose: () => showTable("") },
+    ...named.filter((name) => name in tables).map((name) => ({ text: shorten(name), isChosen: name === view.table, choose: () => showTable(name) })),
+    ...others.filter((name) => setup.inBus && named.includes(name)).map((name) => ({ text: shorten(name), address: `/ui/tables/${encodeURIComponent(name)}` })),
+    ...files.filter((name) => name !== file).map((name) => ({ text: name, address: `?${new URLSearchParams({ route, file: name })}` })),
+  ]);
+  byId("save-state").textContent = hasChanges ? `${file}, not saved` : draft ? `${file}, saved as a draft` : file;
+  byId("discard").hidden = !hasChanges && !draft;
+}
+
+function showTable(name) {
+  view.table = name;
+  byId("editor").hidden = Boolean(name);
+  byId("grid").hidden = !name;
+  if (name) grid.show(new CsvTable(session.work.tables[name]));
+  showFiles();
+  byId("files").querySelector("[aria-pressed=true]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
+  followCursor();
+}
+
+function changeTable(name, table) {
+  session.work.tables[name] = table.toString();
+  noteChange();
+}
+
+function addRows(rows) {
+  const name = rows[0].table, table = new CsvTable(session.work.tables[name]), first = table.rows.length;
+  const keys = [...outline.lookupOption("csv")].filter(([, file]) => file === name).map(([lookup]) => outline.lookupOption("value").get(lookup));
+  const distinct = new Map(rows.map(({ cells }) => [JSON.stringify(Object.entries(cells).filter(([column]) => !keys.includes(column))), cells]));
+  [...distinct.values()].forEach((cells, at) => table.columns.forEach((column, index) => table.set(first + at, index, cells[column] ?? "")));
+  changeTable(name, table);
+  showTable(name);
+  grid.focus(first, table.columns.length - 1);
+}
+
+function appendSection(section) {
+  showTable("");
+  const { cursor, text } = editor;
+  editor.replace(text.trimEnd().length, text.length, `\n\n${section}`);
+  editor.select(cursor);
+}
+
+function createLookup(name) {
+  const file = `${name}.csv`;
+  if (!session.opened.other_tables.includes(file)) session.work.tables[file] ??= "code,value\n";
+  appendSection(`[lookup.${name}]\ncsv = "${file}"\nkey = "code"\nvalue = "value"\n`);
+}
+
+async function askLookup() {
+  const dialog = byId("lookup"), form = dialog.querySelector("form"), { map } = placeOfCursor();
+  const entry = outline.entriesOf(map).find(({ start, end, expression }) => expression && start <= editor.cursor && editor.cursor <= end);
+  form.reset();
+  byId("wrap").hidden = !entry;
+  byId("wrap").querySelector("span").textContent = entry ? `Look up ${entry.expression} in it, for ${entry.names.join(".")}` : "";
+  if (await openDialog(dialog) !== "use") return;
+  const name = form.elements.lookup.value, isWrapped = entry && form.elements.wrap.checked;
+  showTable("");
+  if (isWrapped) editor.replace(entry.valueStart, entry.valueStart + entry.written.length, paths.formatText(`lookup("${name}", ${entry.expression})`));
+  if (!outline.find("lookup", name)) createLookup(name);
+  if (isWrapped || !(`${name}.csv` in session.work.tables)) return;
+  showTable(`${name}.csv`);
+  grid.focus(1);
+}
+
+// Suggesting and saving
+
+async function suggest() {
+  const key = wantedKey(), pairs = [session.sample, ...session.samples.filter((sample) => sample !== session.sample)].filter((sample) => sample?.wanted[key]);
+  if (!pairs.length) throw new Error("A suggestion needs a sample and its wanted result. Add both first.");
+  announce("info", "Comparing the samples …");
+  const { text, offers } = await session.suggest(pairs.map((sample) => ({ ...sample, wanted: { [chosenOutput()?.target ?? ""]: sample.wanted[key] } })));
+  const old = editor.text;
+  session.work.offers = offers;
+  showTable("");
+  editor.replace(0, old.length, text);
+  editor.select(0);
+  const marks = text.match(/# (GUESS|GAP) /g)?.length ?? 0;
+  const undo = button("Undo", guarded(() => editor.replace(0, editor.text.length, old)));
+  announce("info", `Suggested from ${counted(pairs.length, "pair")} of samples. ${marks ? `${counted(marks, "field")} could not be proved: see the list below the map.` : "The samples prove each field."}`, undo);
+}
+
+async function save(test) {
+  const saved = await session.save(session.samples.filter((sample) => sample.isKept || sample === test));
+  const warning = test && view.tones.get(test.id) === "attention" ? " The test fails until the result is as wanted." : "";
+  const count = (pattern, noun) => ((found) => found && counted(found, noun))(saved.files.filter((name) => pattern.test(name)).length);
+  const files = new Intl.ListFormat("en").format([saved.files[0], count(/^lookups\//, "lookup"), count(/^tests\/.*\.toml$/, "test")].filter(Boolean));
+  showFiles();
+  if (saved.draft) {
+    const link = element("a", { class: "button primary", href: `/ui/drafts/${saved.draft}/plan` }, "Show the plan");
+    return announce("ok", `The draft has ${files}. Nothing changes until it is applied.${warning}`, link);
+  }
+  history.replaceState(null, "", `?${new URLSearchParams({ route: saved.route, file: session.opened.file })}`);
+  announce("ok", `Saved ${files}.${warning} Next: ${test ? "esb test, then " : ""}esb run, or esb apply for a running bus.`);
+}
+
+async function keepAsTest() {
+  if (!session.sample) throw new Error("A test needs a sample. Add one first.");
+  await save(session.sample);
+}
+
+async function discard() {
+  if (!confirm("Discard your changes of the text and its lookups? The samples stay.")) return;
+  session.reset();
+  await session.shelf.write("work", undefined);
+  location.reload();
+}
+
+// Start
+
+function pressKey(event) {
+  const pane = event.altKey && { Digit1: "#fields:not([hidden]), #sample-file", Digit2: "#map-pane :is(textarea, input)", Digit3: "#result-pane [tabindex]" }[event.code];
+  if (pane) [...document.querySelectorAll(pane)].find((node) => node.checkVisibility())?.focus();
+  else if (event.key === "F8") goToNextFault();
+  else if (event.key === "s" && (event.ctrlKey || event.metaKey)) byId("save").click();
+  else return;
+  event.preventDefault();
+}
+
+async function takeLinkedMessage() {
+  const address = new URL(location), message = address.searchParams.get("message");
+  if (!message) return;
+  address.searchParams.delete("message");
+  history.replaceState(null, "", address);
+  const known = session.samples.find((sample) => sample.message === message);
+  if (known) session.sample = known;
+  else addSample(await session.takeMessage(message));
+}
+
+const actions = {
+  "add-sample": () => editSample(), "paste-sample": () => editSample(), "edit-sample": () => editSample(session.sample),
+  "paste-wanted": editWanted, "edit-wanted": editWanted, "new-lookup": askLookup, suggest, save: () => save(), keep: keepAsTest, discard,
+};
+const fits = await session.restore();
+for (const [id, action] of Object.entries(actions)) byId(id).addEventListener("click", guarded(action));
+acceptFiles(byId("sample-file"), byId("sample-pane"), addSample);
+acceptFiles(byId("wanted-file"), byId("result-pane"), setWanted);
+byId("find").addEventListener("input", showFields);
+byId("find").addEventListener("keydown", (event) => event.key === "ArrowDown" && (event.preventDefault(), fields.moveToNext((row) => !row.isBranch)));
+document.addEventListener("keydown", pressKey);
+loadText(session.work.text);
+if (!fits) announce("attention", `${session.opened.file} has changed on disk in these sections, so your text cannot be saved. Copy what you need, then discard your changes.`);
+await takeLinkedMessage().catch((error) => announce("failing", error.message));
+showSamples();
+scheduleTrial(0);
+byId("bench").dataset.ready = "";

@@ -1,0 +1,113 @@
+"""The errors of a sample, each at its line and with the items that have caused it. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from esb.config.map_fields import Each
+from esb.config.model import Config, Place
+from esb.config.sections.option_values import leaves
+from esb.errors import Problem
+from esb.features.new_map.marks import read_marks
+from esb.features.workbench.requests import Fault, FaultCase, MissedRow
+from esb.features.workbench.trial.loading import LoadedWork
+from esb.features.workbench.trial.sample_tree import shorten
+from esb.features.workbench.trial.services import FieldError
+from esb.message.element_text import TEXT_KEY
+
+MAX_CASES: Final = 20
+"""The items that are listed for one field."""
+_MAX_CONTENT_CHARS: Final = 160
+_ONLY_LOOKUP: Final = re.compile(r"\s*lookup\([^()]*\)\s*")
+
+
+def describe_marks(text: str) -> Iterator[Fault]:
+    """The fields that a suggestion could not prove."""
+    for mark in read_marks(text):
+        yield {
+            "severity": "warning", "code": mark.kind, "table": "", "line": mark.line, "place": mark.path, "count": 1,
+            "cases": [{"problem": mark.reason, "item": "", "content": ""}],
+        }  # fmt: skip
+
+
+def locate_entries(config: Config) -> dict[str, Place]:
+    """The place of each entry of a map, by the name that errors give it."""
+    return {
+        f"map.{spec.name}.{entry.label}": entry.value.items.place
+        if isinstance(entry.value, Each)
+        else entry.value.place
+        for spec in config.maps.values()
+        for entry in spec.entries
+    }
+
+
+def describe_error(loaded: LoadedWork, config: Config, error: BaseException, fallback: Place) -> Fault:
+    """An error at the line of its field or its expression, or else at `fallback`."""
+    label, text = getattr(error, "place", ""), getattr(error, "text", "")
+    written = (place for place, value in leaves(config.raw_values) if text and value in (text, f"{{{text}}}"))
+    place = locate_entries(config).get(label) or next(written, fallback)
+    problem = Problem(getattr(error, "code", ""), str(error).removeprefix(f"{label}: "))
+    return loaded.describe(config.locate(place, problem))
+
+
+def describe_field_errors(
+    loaded: LoadedWork, config: Config, errors: Sequence[FieldError], wanted: Any, fallback: Place
+) -> Iterator[Fault]:
+    """One fault for each field. The error of a named value stands at its line, not at those of its uses."""
+    places, groups = locate_entries(config), dict[str, dict[object, FieldError]]()
+    for item in errors:
+        label = item.error.place if item.error.place in places else item.field.place
+        cause = (tuple((one.list_name, one.number) for one in item.items), str(item.error))
+        groups.setdefault(label, {}).setdefault(cause, item)
+    for label, group in groups.items():
+        found = list(group.values())
+        distinct = list({str(item.error): item for item in reversed(found)}.values())[::-1]
+        shown = found if len(found) <= MAX_CASES else distinct[:MAX_CASES]
+        fault = loaded.describe(config.locate(places.get(label, fallback), Problem(found[0].error.code, "")))
+        place = fault["place"] or label.split(".", 2)[-1]
+        yield {
+            **fault,
+            "place": place,
+            "count": len(found),
+            "cases": [_describe(item, config, wanted) for item in shown],
+        }
+
+
+def _describe(item: FieldError, config: Config, wanted: Any) -> FaultCase:
+    case: FaultCase = {
+        "problem": str(item.error).removeprefix(f"{item.error.place}: "),
+        "item": ", ".join(f"{one.list_name} {one.number}" for one in item.items),
+        "content": _summarize(item.items[-1].value) if item.items else "",
+    }
+    if (row := _find_missed_row(item, config, wanted)) is not None:
+        case["row"] = row
+    return case
+
+
+def _summarize(value: Any) -> str:
+    """The first values of an item, by which a person recognises it."""
+    parts: list[str] = []
+    for path, leaf in leaves(value):
+        name = next((str(key) for key in reversed(path) if key != TEXT_KEY and type(key) is not int), "")
+        parts.append(f"{name} {leaf!s:.{_MAX_CONTENT_CHARS}}".strip())
+        if sum(map(len, parts)) > _MAX_CONTENT_CHARS:
+            break
+    return shorten(" · ".join(parts), _MAX_CONTENT_CHARS)
+
+
+def _find_missed_row(item: FieldError, config: Config, wanted: Any) -> MissedRow | None:
+    """The row that a lookup lacks. Where the field is only that lookup, the wanted result has its value."""
+    if item.missed is None or item.missed.section[0] != "lookup":
+        return None
+    options = config.raw_values["lookup"][item.missed.section[1]]
+    cells = {name: str(value) for name, value in item.missed.values.items()}
+    if "value" in options and item.field.program and _ONLY_LOOKUP.fullmatch(item.field.program.text):
+        with suppress(LookupError, TypeError):
+            for key in item.path:
+                is_single = key == 0 and not isinstance(wanted, list)
+                wanted = wanted if is_single else wanted[key]
+            cells |= {} if isinstance(wanted, (Mapping, list)) or wanted is None else {options["value"]: str(wanted)}
+    return {"table": options["csv"], "cells": cells} if "csv" in options else None

@@ -1,0 +1,93 @@
+"""A job of the process, and the samples that it remembers."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.request_parsing import BadRequest
+
+MAX_SAMPLE_BYTES: Final = 10_000_000
+MAX_REMEMBERED_BYTES: Final = 100_000_000
+
+Action = Literal["try", "suggest", "keep", "tests"]
+
+
+class Document(Struct, frozen=True, kw_only=True):
+    """A sample or a wanted result. `data` can be left out once it has been sent with this random `id`."""
+
+    id: str = ""
+    name: str = ""
+    data: bytes | None = None
+
+    @property
+    def content(self) -> bytes:
+        return self.data or b""
+
+
+class Sample(Document, frozen=True, kw_only=True):
+    """`wanted` has the wanted results by target; "" stands for the first target."""
+
+    headers: dict[str, str] = {}
+    wanted: dict[str, Document] = {}
+
+
+class Work(Struct, frozen=True, kw_only=True):
+    """A `WorkRequest`."""
+
+    route: str
+    file: str = ""
+    sections: list[str] = []
+    text: str = ""
+    tables: dict[str, str] = {}
+    samples: list[Sample] = []
+
+
+class Job(Struct, frozen=True, kw_only=True):
+    """`texts` are those on disk, without their hidden values. With `is_guarded` the rules of drafts hold."""
+
+    action: Action
+    main_file: str
+    texts: dict[str, str]
+    is_guarded: bool
+    work: Work
+
+
+class DataLacking(Exception):
+    """A document came without data, and is not remembered."""
+
+
+class DocumentCache:
+    """The latest documents, so that a browser need not send them with each edit."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, bytes] = {}
+
+    def complete(self, work: Work) -> Work:
+        """The work with the data of all documents. Raises DataLacking, and BadRequest for one that is too large."""
+        samples = [
+            replace(item, data=self._read(item), wanted={
+                target: replace(wanted, data=self._read(wanted)) for target, wanted in item.wanted.items()
+            })
+            for item in work.samples
+        ]  # fmt: skip
+        while sum(map(len, self._known.values())) > MAX_REMEMBERED_BYTES:
+            del self._known[next(iter(self._known))]
+        return replace(work, samples=samples)
+
+    def _read(self, document: Document) -> bytes:
+        known = self._known.pop(document.id, None)
+        data = known if document.data is None else document.data
+        if data is None:
+            raise DataLacking
+        if len(data) > MAX_SAMPLE_BYTES:
+            raise BadRequest(describe_oversize(document.name, len(data)))
+        if document.id:
+            self._known[document.id] = data
+        return data
+
+
+def describe_oversize(name: str, size: int) -> str:
+    return f"{name or 'the sample'} has {size:,} bytes, and a sample may have {MAX_SAMPLE_BYTES:,}; use a part of it"

@@ -1,0 +1,177 @@
+"""Loads the configuration with the text of the editor. A line of a map that has an error is left out, so that the other
+lines still give their result and their errors."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from esb.config.loader import load_with_problems
+from esb.config.model import Config
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.toml import syntax
+from esb.errors import ConfigError, Problem
+from esb.features.drafts.text.guard import guard_draft
+from esb.features.workbench.excerpt import keep_sections, select_needed, split_sections
+from esb.features.workbench.requests import Fault
+from esb.features.workbench.trial.job import Job
+from esb.plugin.registry import Registry
+
+MAX_SYNTAX_ERRORS: Final = 20
+_MAX_ROUNDS: Final = 4
+"""Leaving out a named value makes errors of its uses, and so on."""
+_MAX_STATEMENT_LINES: Final = 50
+_HEADER: Final = re.compile(r"\s*\[\[?\s*([\w-]+)[^=]*$")
+_DEFINES_NAMES: Final = re.compile(r"""\beach\s*=|^\s*["']let\s|^\s*\[""")
+_STATEMENT: Final = re.compile(r"\s*[^#\s]")
+_MARK: Final = re.compile(r"""(["'](?:body|header|local)\b[^=\n]{0,200}=\s*)?"\*\*\*\d+["]""")
+
+
+class LoadedWork(Struct, frozen=True):
+    """`config` is None when errors outside the maps remain. The excerpt begins behind line `offset` of `path`."""
+
+    config: Config | None
+    faults: list[Fault]
+    path: Path
+    offset: int
+
+    def describe(self, problem: Problem) -> Fault:
+        """A problem with its line in the excerpt or in a table."""
+        file, line = Path(problem.file or ""), problem.line or 0
+        is_own, is_table = file == self.path and line > self.offset, file.parent.name == LOOKUPS_FOLDER
+        text = "; ".join(filter(None, (problem.message, problem.hint)))
+        return {
+            "severity": problem.severity, "code": problem.code, "table": file.name if is_table else "",
+            "line": line - self.offset if is_own else line if is_table else 0,
+            "place": f"{file.name}:{line}" if problem.file and not is_own else "",
+            "count": 1, "cases": [{"problem": text, "item": "", "content": ""}],
+        }  # fmt: skip
+
+
+def encode_tables(tables: Mapping[str, str]) -> dict[str, bytes]:
+    """The texts of the tables as files."""
+    return {f"{LOOKUPS_FOLDER}/{name}": text.encode() for name, text in tables.items()}
+
+
+def load_work(job: Job, registry: Registry) -> LoadedWork:
+    """Loads the sections that the route needs; all of them if that gives errors outside the excerpt."""
+    needed = select_needed(job.texts, job.work.route, job.work.text)
+    loaded = _ExcerptLoader(job, registry, needed).load()
+    if loaded.config is None and any(item["severity"] == "error" and not item["line"] for item in loaded.faults):
+        keys = {item.key for text in job.texts.values() for item in split_sections(text)}
+        return _ExcerptLoader(job, registry, keys).load()
+    return loaded
+
+
+def _fill_marks(text: str) -> str:
+    """The text with `***` for the mark of each hidden value; in a map and in a `set` as an expression."""
+
+    def fill(kind: str, mark: re.Match[str]) -> str:
+        return (mark[1] or "") + """'"***"'""" if kind == "map" or mark[1] else '"***"'
+
+    sections = split_sections(text) if '"***' in text else ()
+    return "".join(_MARK.sub(partial(fill, item.kind), item.text) for item in sections) or text
+
+
+class _ExcerptLoader:
+    def __init__(self, job: Job, registry: Registry, keys: Iterable[str]) -> None:
+        self._job, self._registry, self._main = job, registry, Path(job.main_file)
+        needed, name = frozenset(keys), job.work.file
+        self._on_disk = {file: _fill_marks(keep_sections(text, needed)) for file, text in job.texts.items()}
+        self._above = _fill_marks(keep_sections(job.texts[name], needed.difference(job.work.sections))) + "\n"
+        self._lines = _fill_marks(job.work.text).split("\n")
+        self._path = self._main.parent / name
+        self._offset = self._above.count("\n")
+
+    def load(self) -> LoadedWork:
+        written = list(self._lines)
+        problems = self._remove_syntax_errors()
+        removed = [old for old, new in zip(written, self._lines, strict=True) if old != new]
+        if any(not self._is_in_map(item) or _HEADER.match(written[self._index(item)]) for item in problems):
+            return self._finish(None, problems)
+        hides_names = any(map(_DEFINES_NAMES.search, removed))
+        for round in range(_MAX_ROUNDS):
+            config, found = self._load_once()
+            errors = [item for item in found if item.severity == "error"]
+            if not round and not hides_names:
+                problems += [item for item in found if item.severity == "error" or self._index(item) >= 0]
+            if not errors:
+                return self._finish(config, problems)
+            if not all(map(self._is_in_map, errors)):
+                break
+            for item in errors:
+                self._remove_statement(self._index(item))
+        return self._finish(None, problems)
+
+    def _finish(self, config: Config | None, problems: Sequence[Problem]) -> LoadedWork:
+        loaded = LoadedWork(config, [], self._path, self._offset)
+        loaded.faults.extend(map(loaded.describe, dict.fromkeys(problems)))
+        return loaded
+
+    def _load_once(self) -> tuple[Config | None, Sequence[Problem]]:
+        texts = {**self._on_disk, self._job.work.file: self._above + "\n".join(self._lines)}
+        try:
+            if self._job.is_guarded:
+                guard_draft(self._main, self._registry, self._on_disk, texts)
+        except ConfigError as error:
+            return None, error.problems
+        config, problems = load_with_problems(
+            self._main, self._registry, texts, new_lookups=encode_tables(self._job.work.tables)
+        )
+        # People lack their hashes here, and their rights may name routes that are not loaded.
+        return config, [
+            item for item in problems if self._index(item) >= 0 or not item.place.startswith(("user.", "group."))
+        ]
+
+    def _remove_syntax_errors(self) -> list[Problem]:
+        """TOML is read up to its first error, so each one takes a round."""
+        head = split_sections("\n".join(self._lines))[0].text.split("\n")
+        for at in (at for at, line in enumerate(head) if _STATEMENT.match(line) and not _HEADER.match(line)):
+            text, hint = "this line is in no section", "begin with [map.NAME]"
+            return [Problem("E115", text, hint, str(self._path), self._offset + at + 1)]
+        problems: list[Problem] = []
+        while len(problems) < MAX_SYNTAX_ERRORS and (problem := self._find_syntax_error()) is not None:
+            problems.append(problem)
+            if not self._lines[at := self._index(problem)].strip() or _HEADER.match(self._lines[at]):
+                break
+            self._lines[at] = ""
+        return problems
+
+    def _find_syntax_error(self) -> Problem | None:
+        try:
+            syntax.parse("\n" * self._offset + "\n".join(self._lines), str(self._path))
+        except ConfigError as error:
+            return error.problems[0]
+        return None
+
+    def _index(self, problem: Problem) -> int:
+        """The index of a problem's line in the excerpt; negative for any other place."""
+        is_own = Path(problem.file or "") == self._path
+        return min((problem.line or 0) - self._offset, len(self._lines)) - 1 if is_own else -1
+
+    def _is_in_map(self, problem: Problem) -> bool:
+        above = reversed(self._lines[: max(0, self._index(problem) + 1)])
+        return next((found[1] for line in above if (found := _HEADER.match(line))), "") == "map"
+
+    def _remove_statement(self, at: int) -> None:
+        """Removes the fewest lines around this one that are a statement."""
+        for length in range(1, _MAX_STATEMENT_LINES):
+            for start in range(max(0, at - length + 1), at + 1):
+                lines = self._lines[start : start + length]
+                if not _HEADER.match(lines[0]) and _is_statement("\n".join(lines)):
+                    self._lines[start : start + length] = [""] * len(lines)
+                    return
+            if not self._lines[at] or _HEADER.match(self._lines[at]):
+                return
+
+
+def _is_statement(text: str) -> bool:
+    try:
+        return bool(syntax.parse(text, ""))
+    except ConfigError:
+        return False

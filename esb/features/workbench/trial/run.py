@@ -1,0 +1,215 @@
+"""Plans a sample with the text of the editor, and describes its fields, its results and its errors."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Config, Place
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.dry_run.explain import example_message, outcome_text
+from esb.dry_run.replan import Replanner, ReplanResult
+from esb.dry_run.result_format import find_result_format
+from esb.engine.routing.compiled_route import CompiledStep, RouteCompiler
+from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.routing.previews import previewing
+from esb.engine.routing.route_reads import RouteReads
+from esb.engine.routing.step_runner import PlanListener
+from esb.engine.store.records import NewDelivery
+from esb.errors import ConfigError, MessageError, Problem
+from esb.features.workbench.excerpt import choose_route
+from esb.features.workbench.requests import Fault, InputTree, Output, Tried
+from esb.features.workbench.trial.faults import describe_error, describe_field_errors, describe_marks
+from esb.features.workbench.trial.job import Document, Job, Sample
+from esb.features.workbench.trial.loading import LoadedWork, load_work
+from esb.features.workbench.trial.result_view import MAX_ROWS, RowWriter, format_text
+from esb.features.workbench.trial.sample_tree import describe_tree
+from esb.features.workbench.trial.services import TrialServices
+from esb.features.workbench.trial.suggesting import is_new, write_starter
+from esb.message.comparison import Difference, DocumentFormat, compare_trees, read_document
+from esb.message.message import Message
+from esb.plugin.registry import Registry
+from esb.plugin.watchdog import Watchdog
+
+MAX_FAULTS: Final = 100
+_STAND_IN_NOTE: Final = "The workbench has no secrets: tokens and signatures differ from the real ones."
+
+
+class Delivered(Struct, frozen=True):
+    """The first of `count` bodies for a target."""
+
+    body: bytes
+    format: DocumentFormat
+    count: int
+
+
+class StepRecorder(PlanListener):
+    """Keeps the input of each map, the last tree, the last map before each target, and the errors of steps."""
+
+    def __init__(self) -> None:
+        self.inputs: dict[int, tuple[CompiledStep, Message]] = {}
+        self.first: Message | None = None
+        self.last: tuple[str, Any] | None = None
+        self.maps: dict[str, str] = {}
+        self.errors: dict[int, tuple[CompiledStep, BaseException]] = {}
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        if step.effect.map is not None:
+            self.inputs.setdefault(id(step), (step, before))
+        if isinstance(after, BaseException):
+            self.errors.setdefault(id(step), (step, after))
+        elif after and not isinstance(after[0].body, bytes):
+            self.first = self.first or after[0]
+            self.last = (step.effect.map or (self.last[0] if self.last else ""), after[0].body)
+
+    def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
+        self.maps.setdefault(delivery.target, self.last[0] if self.last else "")
+
+
+class Trial:
+    """One route with its opened steps."""
+
+    def __init__(self, route: str, replanner: Replanner, services: TrialServices) -> None:
+        self.route = route
+        self.services = services
+        self.replanner = replanner
+
+    def plan(self, sample: Sample, listener: PlanListener | None = None) -> ReplanResult:
+        headers = {name.lower(): value for name, value in sample.headers.items()}
+        row = example_message(self.route, sample.content, headers, self.services.clock.now(), sample.name)
+        with previewing():
+            return self.replanner.plan(row, listener)
+
+    def list_delivered(self, result: ReplanResult) -> dict[str, Delivered]:
+        """The bodies by target."""
+        found: dict[str, Delivered] = {}
+        for plan in result.with_inner():
+            for item in (item for item in plan.deliveries if item.state != "parked"):
+                if (known := found.get(item.target)) is not None:
+                    found[item.target] = replace(known, count=known.count + 1)
+                    continue
+                body, config = plan.content(item), self.services.config
+                format = find_result_format(config, self.services.codec, self.route, item.target, body, item.media)
+                found[item.target] = Delivered(body, format, 1)
+        return found
+
+
+@asynccontextmanager
+async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIterator[Trial]:
+    """Raises ConfigError."""
+    if route not in config.routes or route in config.stopped_routes:
+        reason = config.stopped_routes.get(route, f"the text has no [route.{route}]")
+        raise ConfigError(Problem("E212", f"the route cannot run: {reason}"))
+    watchdog = Watchdog(float(config.bus.step_timeout))
+    async with AsyncExitStack() as stack:
+        stack.enter_context(watchdog.watching())
+        await stack.enter_async_context(services := TrialServices(config, registry))
+        compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings)
+        planners = await compile_planners(config, compiler, services.zone)
+        yield Trial(route, Replanner(config, planners, services.codec, watchdog), services)
+
+
+def find_wanted(sample: Sample, targets: Sequence[str]) -> dict[str, Document]:
+    """The wanted results by target. One without a target belongs to the first."""
+    unnamed = {targets[0]: sample.wanted[""]} if targets and "" in sample.wanted else {}
+    return {**unnamed, **{target: sample.wanted[target] for target in targets if target in sample.wanted}}
+
+
+async def try_work(job: Job, registry: Registry) -> Tried:
+    """Tries the first sample; without one only the text is checked. A new route without a text gets its first one."""
+    tried: Tried = {"faults": [], "inputs": [], "outputs": [], "notes": []}
+    if is_new(job):
+        tried["starter"] = write_starter(job, registry)
+        job = replace(job, work=replace(job.work, text=tried["starter"]))
+    loaded = load_work(job, registry)
+    if loaded.config is not None:
+        try:
+            async with open_trial(loaded.config, choose_route(job.work.route, job.work.text), registry) as trial:
+                if job.work.samples:
+                    tried |= _TrialView(trial, loaded, loaded.config, job.work.samples[0]).describe()
+        except ConfigError as error:
+            tried["faults"] = list(map(loaded.describe, error.problems))
+    faults = [*loaded.faults, *tried["faults"], *describe_marks(job.work.text)]
+    faults.sort(key=lambda item: (item["severity"] != "error", item["line"]))
+    return {**tried, "faults": faults[:MAX_FAULTS]}
+
+
+class _TrialView:
+    def __init__(self, trial: Trial, loaded: LoadedWork, config: Config, sample: Sample) -> None:
+        self._trial, self._loaded, self._config = trial, loaded, config
+        self._recorder = StepRecorder()
+        self._result = trial.plan(sample, self._recorder)
+        self._delivered = trial.list_delivered(self._result)
+        self._place: Place = ("route", trial.route)
+        self._faults: list[Fault] = []
+        self._wanted = dict(self._read_wanted(sample))
+
+    def describe(self) -> Tried:
+        outputs = [self._describe_output(target, item) for target, item in self._delivered.items()]
+        errors, wanted = self._trial.services.errors, next(iter(self._wanted.values()), None)
+        self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place)
+        self._faults += self._describe_step_errors()
+        notes = list(self._result.decision.notes)
+        if self._result.state == "unknown":
+            notes.append(f"The route would now wait for {self._result.reason}. The workbench sends no request.")
+        elif not outputs and not self._faults:
+            notes.append(f"No target gets this sample: {outcome_text(self._result)}")
+        if self._trial.services.secrets.known_values():
+            notes.append(_STAND_IN_NOTE)
+        if not outputs and self._recorder.last is not None and self._recorder.inputs:
+            outputs = [_make_output("", *self._recorder.last, None, None)]
+        return {"faults": self._faults, "inputs": self._describe_inputs(), "outputs": outputs, "notes": notes}
+
+    def _read_wanted(self, sample: Sample) -> Iterator[tuple[str, Any]]:
+        """The trees of the wanted results, by target."""
+        for target, wanted in find_wanted(sample, list(self._delivered)).items():
+            format = self._delivered[target].format
+            try:
+                yield target, read_document(wanted.content, format)
+            except MessageError as error:
+                text = f"the route writes {format.name}, and {wanted.name} cannot be read as that: {error}"
+                self._faults.append(self._loaded.describe(Problem(error.code, text, severity="warning")))
+
+    def _describe_output(self, target: str, item: Delivered) -> Output:
+        tree, wanted = read_document(item.body, item.format), self._wanted.get(target)
+        differences = None if target not in self._wanted else compare_trees(wanted, tree, item.format.name or "text")
+        output = _make_output(target, self._recorder.maps.get(target, ""), tree, wanted, differences)
+        return {**output, "format": item.format.name, "count": item.count, "text": format_text(item.body, item.format)}
+
+    def _describe_step_errors(self) -> Iterator[Fault]:
+        specs = list(steps_before_delivery(self._config.routes[self._trial.route], self._config.targets))
+        errors = [(step, error) for step, error in self._recorder.errors.values() if hasattr(error, "code")]
+        for step, error in errors:
+            same = (spec.place for spec in specs if spec.component.name == step.name and spec.effect == step.effect)
+            yield describe_error(self._loaded, self._config, error, next(same, self._place))
+        for plan in () if errors else self._result.with_inner():
+            reasons = [item.reason for item in plan.deliveries if item.state == "parked"]
+            if plan.code or reasons or plan.state in ("quarantined", "refused"):
+                problem = Problem(plan.code, "; ".join(reasons) or plan.reason)
+                yield self._loaded.describe(self._config.locate(self._place, problem))
+                return
+
+    def _describe_inputs(self) -> list[InputTree]:
+        points = RouteReads(self._trial.replanner.planners[self._trial.route].route).points
+        trees: dict[int, InputTree] = {}
+        for key, (step, message) in self._recorder.inputs.items():
+            body = message.body if message.tree is None else message.tree
+            if id(body) not in trees and not isinstance(body, bytes):
+                trees[id(body)] = describe_tree(body, message.format, points[key].body if key in points else None)
+            if id(body) in trees:
+                trees[id(body)]["maps"].append(step.effect.map or "")
+        first = self._recorder.first
+        return list(trees.values()) or ([] if first is None else [describe_tree(first.body, first.format, None)])
+
+
+def _make_output(target: str, map: str, tree: Any, wanted: Any, differences: Sequence[Difference] | None) -> Output:
+    rows = list(islice(RowWriter(differences or ()).list_rows(tree, wanted), MAX_ROWS + 1))
+    return {
+        "target": target, "map": map, "format": "", "count": 1, "rows": rows[:MAX_ROWS], "text": "",
+        "is_cut": len(rows) > MAX_ROWS, "differences": None if differences is None else len(differences),
+    }  # fmt: skip

@@ -1,0 +1,126 @@
+"""Makes tests of samples, and samples of the tests of a route."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from itertools import count, islice
+from pathlib import Path, PurePath
+from typing import Any, Final
+
+from esb.admin.request_parsing import BadRequest
+from esb.config.sections.config_files import TEST_FILES
+from esb.config.toml import syntax
+from esb.config.toml.writer import format_value
+from esb.errors import ConfigError
+from esb.features.drafts.new_files import find_taken
+from esb.features.workbench.excerpt import choose_route, split_sections
+from esb.features.workbench.requests import DocumentJson, SampleJson
+from esb.features.workbench.trial.job import Job, Sample
+from esb.features.workbench.trial.loading import load_work
+from esb.features.workbench.trial.run import Trial, find_wanted, open_trial
+from esb.plugin.registry import Registry
+
+TESTS_FOLDER: Final = "tests"
+MAX_OFFERED_TESTS: Final = 10
+MAX_OFFERED_BYTES: Final = 500_000
+_ENDING: Final = re.compile(r"\.(?!toml$|py)[a-z0-9]{1,8}")
+
+
+async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
+    """The files of a test for each sample. Raises BadRequest."""
+    loaded, folder = load_work(job, registry), Path(job.main_file).parent
+    if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
+        raise BadRequest("the text has errors; correct them first")
+    files: dict[str, bytes] = {}
+    async with open_trial(loaded.config, choose_route(job.work.route, job.work.text), registry) as trial:
+        for sample in job.work.samples:
+            wanted, counts = _read_expectation(trial, sample)
+            stem = re.sub(r"[^a-z0-9]+", "-", PurePath(sample.name).stem.lower()).strip("-")[:40] or "sample"
+            for number in count(1):
+                name = f"{trial.route}-{stem}" + (f"-{number}" if number > 1 else "")
+                own = _write_test(name, trial.route, sample, wanted, counts)
+                if not find_taken(folder, own) and files.keys().isdisjoint(own):
+                    files |= own
+                    break
+    return files
+
+
+def _read_expectation(trial: Trial, sample: Sample) -> tuple[dict[str, tuple[str, bytes]], dict[str, int]]:
+    """For each target the ending and the content of its wanted file, and the number of its deliveries. Without a wanted
+    result the present one counts."""
+    results, again = (trial.list_delivered(trial.plan(sample)) for _ in range(2))
+    if not results or trial.services.errors:
+        raise BadRequest(f"{sample.name} has errors or reaches no target, so it cannot be a test")
+    given, files = find_wanted(sample, list(results)), {}
+    for target, result in results.items():
+        if target not in given and trial.services.secrets.known_values():
+            raise BadRequest(f"the result for {target} depends on a secret; add the wanted result first")
+        if result.body != again[target].body:
+            raise BadRequest(f"the result for {target} differs each time, as with now or message.id; no file can match")
+        files[target] = (f".{result.format.name or 'txt'}", given[target].content if target in given else result.body)
+    counts = {target: result.count for target, result in results.items()}
+    if max(counts.values()) > 1:
+        raise BadRequest(f"{sample.name} gives several deliveries to one target; keep a sample that gives one")
+    return files, counts
+
+
+def _write_test(
+    name: str, route: str, sample: Sample, wanted: Mapping[str, tuple[str, bytes]], counts: Mapping[str, int]
+) -> dict[str, bytes]:
+    ending = PurePath(sample.name).suffix.lower()
+    source = name + (ending if _ENDING.fullmatch(ending) else ".txt")
+    names = {target: f"{name}.{target}{ending}" for target, (ending, _) in wanted.items()}
+    given = {"file": source, "source": {"name": sample.name}, **({"header": sample.headers} if sample.headers else {})}
+    expect = {"delivered": counts, "bodies": {target: {"file": file} for target, file in names.items()}}
+    values = {"name": name, "route": route, "given": given, "expect": expect}
+    text = "[[test]]\n" + "".join(f"{key} = {format_value(value)}\n" for key, value in values.items())
+    files = {source: sample.content, **{names[target]: content for target, (_, content) in wanted.items()}}
+    return {f"{TESTS_FOLDER}/{file}": content for file, content in {**files, f"{name}.toml": text.encode()}.items()}
+
+
+async def read_test_samples(job: Job, registry: Registry) -> list[SampleJson]:
+    """The samples of the first tests of the route."""
+    found = (_read_sample(test, folder) for test, folder in _list_tests(job) if test.get("route") == job.work.route)
+    distinct = {sample["data"]: sample for sample in islice(filter(None, found), MAX_OFFERED_TESTS)}
+    return list(distinct.values())
+
+
+def _list_tests(job: Job) -> Iterator[tuple[Mapping[str, Any], Path]]:
+    """Each test with its folder. `esb check` reports the files that are left out here."""
+    folder = Path(job.main_file).parent
+    texts = {
+        folder / name: "".join(item.text for item in split_sections(text) if item.kind == "test")
+        for name, text in job.texts.items()
+    }
+    for path in (*texts, *sorted(folder.glob(TEST_FILES))):
+        with suppress(OSError, ConfigError):
+            text = texts[path] if path in texts else syntax.decode(path.read_bytes(), path.name)
+            tests = syntax.parse(text, path.name).get("test")
+            yield from ((test, path.parent) for test in tests if type(test) is dict) if type(tests) is list else ()
+
+
+def _read_sample(test: Mapping[str, Any], folder: Path) -> SampleJson | None:
+    given = _table(test.get("given"))
+    if (sample := _read_document(given, folder, str(test.get("name", "")))) is None:
+        return None
+    bodies = _table(_table(test.get("expect")).get("bodies")).items()
+    wanted = {target: _read_document({"file": _table(body).get("file")}, folder, "") for target, body in bodies}
+    headers = {name: str(value) for name, value in _table(given.get("header")).items()}
+    sample["name"] = str(_table(given.get("source")).get("name", sample["name"]))
+    return {**sample, "headers": headers, "wanted": {target: item for target, item in wanted.items() if item}}
+
+
+def _read_document(given: Mapping[str, Any], folder: Path, name: str) -> DocumentJson | None:
+    if isinstance(text := given.get("text"), str):
+        return {"name": name, "data": base64.b64encode(text.encode()).decode()}
+    with suppress(OSError, ValueError):
+        if isinstance(file := given.get("file"), str) and (folder / file).stat().st_size <= MAX_OFFERED_BYTES:
+            return {"name": PurePath(file).name, "data": base64.b64encode((folder / file).read_bytes()).decode()}
+    return None
+
+
+def _table(value: object) -> Mapping[str, Any]:
+    return value if isinstance(value, Mapping) else {}

@@ -1,0 +1,126 @@
+"""The services of a trial. They have no secret and no stored body, and their maps go on after an error."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.clock import SystemClock
+from esb.config.map_fields import Each
+from esb.config.maps.compiler import MapCompiler
+from esb.config.maps.mapping import CompiledMap, Field, MappedList
+from esb.config.maps.scopes import NamedScope, Scope, item_scopes
+from esb.config.model import Config
+from esb.engine.routing.component_services import BusServices, ScopedMapping
+from esb.engine.routing.row_use import MissedRow, noting_missed_rows
+from esb.errors import BudgetExceeded, MessageError, StepTimeout
+from esb.message.comparison import Keys
+from esb.message.item_scope import ONE_ITEM
+from esb.message.message import Message
+from esb.plugin.registry import Registry
+from esb.redaction import PluginReference
+
+_STAND_IN: Final = secrets.token_urlsafe(32)
+"""The value of every secret. With a real key an expression could show the value of a token."""
+
+
+class Item(Struct, frozen=True):
+    """One item of an `each`: its position from 1, the name of its list, and its value."""
+
+    number: int
+    list_name: str
+    value: Any
+
+
+class FieldError(Struct, frozen=True):
+    """The error of one field. `items` lead from the body to its item, and `path` is its place in the result."""
+
+    field: Field
+    error: MessageError
+    items: tuple[Item, ...]
+    path: Keys
+    missed: MissedRow | None
+
+
+class TrialServices(BusServices):
+    """`errors` gets the errors of all fields of maps."""
+
+    def __init__(self, config: Config, registry: Registry) -> None:
+        stand_in = PluginReference("trial:")
+        stand_in.read = lambda: _STAND_IN
+        super().__init__(replace(config, secrets=dict.fromkeys(config.secrets, stand_in)), registry, SystemClock())
+        self.only_previews = True
+        self.errors: list[FieldError] = []
+        self._compiler = MapCompiler(config.maps, self.environment)
+
+    def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = (), /) -> ScopedMapping:
+        if each is None:
+            return TolerantMapping(self._compiler.compile(name), self)
+        return TolerantMapping(self._compiler.compile_list(Each.of_options(each, by, name, ())), self)
+
+    def load_body(self, reference: str, /) -> None:
+        """A stored body may have hidden values."""
+
+
+class TolerantMapping(ScopedMapping):
+    """A map that leaves out the fields which fail."""
+
+    def __init__(self, mapping: CompiledMap | MappedList, services: TrialServices) -> None:
+        super().__init__(mapping, services)
+        self._compiled = mapping
+        self._trial = services
+
+    def apply(self, message: Message, /) -> Any:
+        try:
+            return super().apply(message)
+        except (StepTimeout, BudgetExceeded):
+            raise
+        except MessageError:
+            walk, scope = FieldWalk(self._trial.errors.append), self._trial.scope(message)
+            count = len(self._trial.errors)
+            if isinstance(self._compiled, MappedList):
+                tree = walk.apply(self._compiled.mapping, scope, (), ()).get(MappedList.KEY, [])
+            else:
+                tree = walk.apply(self._compiled, scope, (), ())
+            if len(self._trial.errors) == count:  # no single field fails
+                raise
+            return tree
+
+
+class FieldWalk:
+    """Evaluates a map field by field and item by item, and reports each error."""
+
+    def __init__(self, report: Callable[[FieldError], None]) -> None:
+        self._report = report
+
+    def apply(self, mapping: CompiledMap, scope: Scope, items: tuple[Item, ...], above: Keys) -> dict[str, Any]:
+        """The tree of the fields that do not fail."""
+        for let in (field for field in mapping.entries if field.role == "let"):
+            compute = partial(self._evaluate, let, items=items, path=let.path) if let.inner else let.evaluate_named
+            scope = NamedScope(scope, let.path[0], compute, let.origin)
+        tree: dict[str, Any] = {}
+        for field in (field for field in mapping.entries if field.role != "let"):
+            path = (*above, *field.path)
+            with noting_missed_rows() as missed:
+                try:
+                    field.put(tree, self._evaluate(field, scope, items, path))
+                except (StepTimeout, BudgetExceeded):
+                    raise
+                except MessageError as error:
+                    self._report(FieldError(field, error, items, path, missed[-1] if missed else None))
+        return tree
+
+    def _evaluate(self, field: Field, scope: Mapping[str, Any], items: tuple[Item, ...], path: Keys) -> Any:
+        if field.inner is None or field.program is None:
+            return field.evaluate(scope)
+        inner, made = field.inner(), []
+        for index, one in enumerate(item_scopes(field.program, scope, inner.programs, field.by)):
+            name = next((name for name in reversed(one.item_names) if name and name != ONE_ITEM), field.path[-1])
+            item = Item(index + 1, f"group of {name}" if field.by else name, one["item"])
+            made.append(self.apply(inner, one, (*items, item), (*path, index)))
+        return made

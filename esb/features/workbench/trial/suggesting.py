@@ -1,0 +1,145 @@
+"""Writes texts for the editor: the first one of a new route, and the maps that the samples suggest."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from esb.admin.request_parsing import BadRequest
+from esb.config.locations import read_format_and_zone
+from esb.config.toml import syntax
+from esb.config.toml.positions import Positions
+from esb.config.toml.writer import format_value
+from esb.errors import ConfigError
+from esb.features.new_map.samples import make_read_step, make_write_step, read_side
+from esb.features.new_map.suggestion import Sample, Suggestion, UnusableSample, detect_format, suggest_maps
+from esb.features.new_map.trial import open_codecs
+from esb.features.workbench.excerpt import Section, choose_route, follow_names, list_routes, split_sections
+from esb.features.workbench.requests import Offer, Suggested
+from esb.features.workbench.trial.job import Document, Job
+from esb.plugin.registry import Registry
+
+_STARTER: Final = """\
+[map.{map}]
+
+[route.{route}]
+{owner}from = {{ file = "in/{route}", done = "in/{route}/done" }}
+do = {steps}
+to = ["{target}"]
+
+[target.{target}]
+file = "out/{route}"
+name = "{{message.id}}.{ending}"
+"""
+_SUGGESTED_STEPS: Final = frozenset({"read", "map", "write"})
+
+
+def _to_sample(document: Document) -> Sample:
+    return Sample(document.content, detect_format(document.name, document.content), document.name)
+
+
+def _list_sections(job: Job) -> list[Section]:
+    return [section for text in job.texts.values() for section in split_sections(text)]
+
+
+def is_new(job: Job) -> bool:
+    """Whether the route has no text yet."""
+    return not job.work.text.strip() and job.work.route not in list_routes(job.texts)
+
+
+def write_starter(job: Job, registry: Registry) -> str:
+    """A route from a folder to a folder, with an empty map and the formats of the first sample."""
+    route, sections = job.work.route, _list_sections(job)
+    read: dict[str, Any] = {"read": "json"}
+    write: dict[str, Any] = {"write": "json"}
+    for sample in job.work.samples[:1]:
+        codecs, source = open_codecs(registry, "UTC"), _to_sample(sample)
+        read = {"read": source.format}
+        with suppress(UnusableSample):  # the trial shows the reason
+            read = make_read_step(read_side([source], codecs, is_wanted=False))
+        for wanted in map(_to_sample, list(sample.wanted.values())[:1]):
+            write = {"write": wanted.format}
+            with suppress(UnusableSample):
+                side = read_side([wanted], codecs, is_wanted=True)
+                write = make_write_step(side, wanted, needs_columns=False, may_be_null=False)
+    keys = {section.key for section in sections}
+    name, target = _free_name("map", route, keys), _free_name("target", f"{route[:40]}-out", keys)
+    has_owner = any(section.kind == "defaults" and "owner" in section.text for section in sections)
+    return _STARTER.format(
+        route=route, map=name, target=target, steps=format_value([read, {"map": name}, write]), ending=write["write"],
+        owner="" if has_owner else 'owner = "you@example.org"\n',
+    )  # fmt: skip
+
+
+def _free_name(kind: str, wish: str, keys: set[str]) -> str:
+    names = (wish, *(f"{wish[:44]}-{number}" for number in range(2, len(keys) + 3)))
+    return next(name for name in names if f"{kind}.{name}" not in keys)
+
+
+async def suggest_text(job: Job, registry: Registry) -> Suggested:
+    """The text with suggested maps in place of those in the route's steps. Raises BadRequest and UnusableSample."""
+    pairs = [(_to_sample(item), _to_sample(wanted)) for item in job.work.samples for wanted in item.wanted.values()]
+    if not pairs:
+        raise BadRequest("a suggestion needs a sample and its wanted result")
+    text = write_starter(job, registry) if is_new(job) else job.work.text
+    route, sections = choose_route(job.work.route, text), split_sections(text)
+    steps = _read_steps(sections, route, [target for item in job.work.samples for target in item.wanted])
+    names = [str(step["map"]) for step in steps if "map" in step]
+    old = follow_names((item for item in sections if item.kind in ("map", "lookup")), names)
+    removed = {item.key for item in old if item.kind == "map" or item.key not in job.work.sections}
+    remaining = [item for item in sections if item.key not in removed]
+    others = [item for item in _list_sections(job) if item.key not in job.work.sections]
+    taken = {item.name for item in (*others, *remaining) if item.kind in ("map", "lookup")}
+    suggestion = await asyncio.to_thread(
+        suggest_maps, names[0] if names else route, pairs, registry, time_zone=_find_zone(job), taken=taken
+    )
+    rest = "".join(
+        _with_steps(item.text, route, steps, suggestion) if item.key == f"route.{route}" else item.text
+        for item in remaining
+    )
+    offers: dict[str, Offer] = {
+        offer.name: {
+            "file": offer.file, "section": offer.section,
+            "keys": [{"source": key.source, "rule": key.rule, "csv": key.csv} for key in offer.keys],
+        }
+        for offer in suggestion.lookups
+    }  # fmt: skip
+    return {"text": f"{suggestion.maps}\n{rest.lstrip()}", "offers": offers}
+
+
+def _find_zone(job: Job) -> str:
+    """The file may not exist yet."""
+    if (file := Path(job.main_file)).is_file() and file.stat().st_size:
+        return read_format_and_zone(file)[1]
+    return str(syntax.parse(job.texts[file.name], file.name).get("bus", {}).get("time_zone", "UTC"))
+
+
+def _read_steps(sections: Sequence[Section], route: str, targets: Sequence[str]) -> list[Mapping[str, Any]]:
+    """The `do` of the route. Raises BadRequest where a suggestion would have no place."""
+    try:
+        values = syntax.parse("".join(item.text for item in sections if item.kind in ("route", "target")), "")
+    except ConfigError:
+        raise BadRequest("the route or a target has an error; correct it first") from None
+    own = values.get("route", {}).get(route)
+    if not isinstance(own, Mapping) or "use" in own:
+        raise BadRequest(f"a suggestion needs [route.{route}] with its own steps in this text")
+    for target in (name for name in targets if "'map': " in repr(values.get("target", {}).get(name))):
+        raise BadRequest(f"the target {target} has a map of its own, and a suggestion replaces the maps of the route")
+    steps = own.get("do", [])
+    return [step for step in steps if isinstance(step, Mapping)] if isinstance(steps, list) else []
+
+
+def _with_steps(text: str, route: str, old: Sequence[Mapping[str, Any]], suggestion: Suggestion) -> str:
+    """Steps that do more than read, map and write are a person's work: they stay, and get a comment."""
+    positions, place = Positions(text), ("route", route, "do")
+    if place not in positions:
+        is_header = positions.has_header(place[:2])
+        return f"{text.rstrip()}\ndo = {suggestion.steps_text}\n\n" if is_header else text
+    start, end = positions.span(place)
+    if all(not _SUGGESTED_STEPS.isdisjoint(step) and step.keys().isdisjoint(("if", "bad", "into")) for step in old):
+        return text[:start] + suggestion.steps_text + text[end:]
+    line = text.rfind("\n", 0, start) + 1
+    return f"{text[:line]}# the suggested maps need the steps {format_value(list(suggestion.steps))}\n{text[line:]}"

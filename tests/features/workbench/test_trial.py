@@ -1,0 +1,187 @@
+"""A text is tried on a sample. The jobs of the process run here in the process of the test."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from support.workbench import BOOKING, CONFIG, INVOICE, UNITS, sample
+from support.workbooks import workbook
+
+from esb.expressions.environment import SHIPPED_FUNCTIONS
+from esb.features.new_map import samples
+from esb.features.workbench.excerpt import choose_sections, cut_excerpt
+from esb.features.workbench.function_help import list_functions
+from esb.features.workbench.trial import job
+from esb.features.workbench.trial.__main__ import JobRunner
+
+RUNNER = JobRunner()
+KEYS = choose_sections({"": CONFIG}, "invoices")[""]
+TEXT = cut_excerpt(CONFIG, KEYS)
+ARTICLE = "article = 'item.Article'"
+
+
+@pytest.fixture(autouse=True)
+def _in_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+async def run(action: str = "try", text: str = TEXT, **work: Any) -> Any:
+    work = {"route": "invoices", "file": "routes.toml", "sections": KEYS, "text": text, "samples": [sample()], **work}
+    request = {"action": action, "main_file": str(Path("routes.toml").absolute()), "texts": {"routes.toml": CONFIG}}
+    answer = await RUNNER.run(json.dumps({**request, "is_guarded": True, "work": work}).encode())
+    return msgspec.json.decode(msgspec.json.encode(answer.get("result", answer)))
+
+
+async def run_new(action: str = "try", text: str = "", **work: Any) -> Any:
+    return await run(action, text, route="fresh", sections=[], **work)
+
+
+def list_leaves(node: dict[str, Any], path: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
+    path += node["step"]
+    if "values" in node:
+        yield path, node
+    for child in node.get("children", ()):
+        yield from list_leaves(child, path + ("[*]" if "count" in node and "key" in child else ""))
+
+
+def list_faults(tried: dict[str, Any]) -> list[tuple[int, str, list[str]]]:
+    return [(item["line"], item["code"], [case["item"] for case in item["cases"]]) for item in tried["faults"]]
+
+
+async def test_all_errors_show_at_their_lines_with_their_items_beside_the_rest_of_the_result() -> None:
+    lines = f"{ARTICLE}\nrebate = 'int(item.Rebate)'\nbroken = item\nname = '''\nuper(item.Article)\n'''\nn = 'int(item.Article)'"
+    tried = await run(text=TEXT.replace(ARTICLE, lines))
+    assert list_faults(tried) == [
+        (8, "M251", ["Position 1"]), (9, "E101", [""]), (11, "E222", [""]), (13, "M259", ["Position 1", "Position 2"]),
+    ]  # fmt: skip
+    assert "GLUE-5" in tried["faults"][-1]["cases"][1]["content"]
+    assert json.loads(tried["outputs"][0]["text"])["lines"] == [
+        {"article": "OAK-20"},
+        {"article": "GLUE-5", "rebate": 5},
+    ]
+
+
+async def test_an_error_in_a_named_list_shows_once_at_its_own_line() -> None:
+    text = TEXT.replace("lines = {", "a = 'all'\nb = 'all'\n\"let all\" = {").replace("item.Article", "item.Rebate")
+    assert list_faults(await run(text=text)) == [(9, "M251", ["Position 1"])]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line", "code"),
+    [
+        ('read = "xml"', 'read = "json"', 11, "M210"),
+        ("{ write", "{ set = { 'body.x' = 'body.number.y' } }, { write", 11, "M254"),
+        ('["books"]', '["boks"]', 12, "E206"),
+        ('"out"', '"/somewhere/else"', 15, "C951"),
+        ("[map.line]", "[map.line", 6, "E101"),
+        ("# From", "x = 1\n#", 1, "E115"),
+    ],
+)
+async def test_an_error_outside_the_maps_has_its_line_too(old: str, new: str, line: int, code: str) -> None:
+    assert list_faults(await run(text=TEXT.replace(old, new)))[0][:2] == (line, code)
+
+
+async def test_a_missing_row_is_offered_with_the_wanted_value() -> None:
+    text = TEXT.replace(ARTICLE, """unit = 'lookup("units", item.Amount["@unit"])'""") + UNITS
+    tried = await run(text=text, tables={"units.csv": "code,unit\nMTR,Meter\n"}, samples=[sample(wanted=BOOKING)])
+    (case,) = tried["faults"][0]["cases"]
+    assert case["row"] == {"table": "units.csv", "cells": {"code": "LTR", "unit": "Liter"}}
+    (fault, *_) = (await run(text=text, tables={"units.csv": "code,unit\nA,1\nA,2\n"}))["faults"]
+    assert (fault["table"], fault["line"], fault["code"]) == ("units.csv", 3, "E352")
+
+
+async def test_differences_are_counted_and_marked_in_the_order_of_the_wanted_result() -> None:
+    wanted = '{"day": 1, "number": "R-1", "lines": [{"article": "X"}, {"article": "OAK-20"}, {"article": "GLUE-5"}]}'
+    (output,) = (await run(text=TEXT.replace("lines =", "more = 2\nlines ="), samples=[sample(wanted=wanted)]))[
+        "outputs"
+    ]
+    assert output["differences"] == 4
+    assert [row[1:] for row in output["rows"] if row[3]] == [
+        ["day", "", "missing", "1"], ["number", '"R-2041"', "other", '"R-1"'], [0, "", "missing", ""],
+        ["article", "", "missing", '"X"'], ["more", "2", "extra", ""],
+    ]  # fmt: skip
+    assert [row[2] for row in output["rows"] if row[1] == "article"] == ["", '"OAK-20"', '"GLUE-5"']
+
+
+async def test_fields_that_nothing_uses_are_marked() -> None:
+    (tree,) = (await run(text=TEXT.replace("item.Article", "decimal(item.Amount)")))["inputs"]
+    used = [path for path, node in list_leaves(tree["root"]) if not node.get("is_unused")]
+    assert used == [
+        'body.Invoice["@no"]',
+        "body.Invoice.Position[*].Amount",
+        'body.Invoice.Position[*].Amount["@unit"]',
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "path"),
+    [
+        ("a.xml", INVOICE, "body.Invoice.Partner[@role=buyer].City"),
+        ("a.json", '{"in": "a", "it\'s": "b", "a\\"b\\\\": "c", "1": "d", "Größe": {"if": "e"}, "x\\ny": "f"}', 'body["in"]'),
+        ("pasted", '[{"type": "home a", "v": "1"}, {"type": "b", "v": "2"}]', 'body[type="home a"].v'),
+        ("a.json", '{"rows": [["a", "b"], ["c", "d"]]}', "body.rows[*][1]"),
+        ("a.csv", "Art. No;Menge\nä;2\n".encode("cp1252"), 'body.rows[*]["Art. No"]'),
+        ("a.xlsx", workbook([["no", "name"], ["A7", "Ada"]]), "body.rows[*].name"),
+        ("a.hl7", "MSH|^~\\&|A|B|C|D|2027||ADT^A01|1|P|2.5\rPID|1||7^^^N^MR~8^^^S^SS\rOBX|1|NM|GLU^x||5\rOBX|2|NM|HB||6", "body.OBX[3.1=HB].5"),
+    ],
+    ids=["xml", "names", "list", "lists", "csv", "xlsx", "hl7"],
+)  # fmt: skip
+async def test_each_path_of_the_tree_gives_the_values_that_it_shows(name: str, content: str | bytes, path: str) -> None:
+    given = [sample(content, name=name)]
+    begun = await run_new(samples=given)
+    leaves = dict(list_leaves(begun["inputs"][0]["root"]))
+    fields = "".join(f"f{at} = '{path}'\n" for at, path in enumerate(leaves))
+    tried = await run_new(text=begun["starter"].replace("[map.fresh]\n", f"[map.fresh]\n{fields}"), samples=given)
+    assert [fault for fault in tried["faults"] if fault["severity"] == "error"] == []
+    found = [
+        value if isinstance(value, list) else [value] for value in json.loads(tried["outputs"][0]["text"]).values()
+    ]
+    assert found == [node["values"] for node in leaves.values()]
+    assert path in leaves
+
+
+async def test_a_second_map_shows_the_result_of_the_first_as_its_input() -> None:
+    text = TEXT.replace('"out"', '"out"\ndo = [{ map = "row", each = "body.lines" }, { write = "csv" }]')
+    tried = await run(text=text.replace(', { write = "json" }', "") + "[map.row]\nsku = 'item.article'\n")
+    assert [(tree["maps"], next(list_leaves(tree["root"]))[0]) for tree in tried["inputs"]] == [
+        (["invoice"], 'body.Invoice["@no"]'), (["row"], "body.number"),
+    ]  # fmt: skip
+    assert (tried["outputs"][0]["map"], tried["outputs"][0]["text"]) == ("row", "sku\nOAK-20\nGLUE-5\n")
+
+
+async def test_a_suggestion_replaces_the_maps_and_keeps_source_target_and_own_steps() -> None:
+    own = TEXT.replace("{ write", "{ keep = 'true', reason = 'no' }, { write")
+    for text, has_note in ((TEXT, False), (own, True)):
+        suggested = await run("suggest", text, samples=[sample(wanted=BOOKING)])
+        assert "[map.line]" not in suggested["text"]
+        assert all(part in suggested["text"] for part in ('memory = "invoices"', 'file = "out"', "day =")), suggested
+        assert ("# the suggested maps need" in suggested["text"]) == ("keep =" in suggested["text"]) == has_note
+        tried = await run(text=suggested["text"], samples=[sample(wanted=BOOKING)])
+        assert ("GAP", "lines[].unit") in [(fault["code"], fault["place"]) for fault in tried["faults"]]
+        assert tried["outputs"][0]["differences"] == 2
+
+
+async def test_a_sample_is_sent_once_and_one_over_the_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert await run(samples=[{"id": "first"}]) == {"lacks_data": True}
+    assert await run(samples=[{**sample(), "id": "first"}]) == await run(samples=[{"id": "first"}])
+    assert job.MAX_SAMPLE_BYTES == samples.MAX_SAMPLE_BYTES
+    monkeypatch.setattr(job, "MAX_SAMPLE_BYTES", 100)
+    assert "a sample may have 100; use a part" in (await run())["refusal"]
+
+
+@pytest.mark.parametrize(
+    ("field", "reason"), [("message.id", "differs each time"), ("item.Rebate", "has errors"), ("item.", "has errors")]
+)
+async def test_a_result_that_no_file_can_match_is_not_kept(field: str, reason: str) -> None:
+    assert reason in (await run("keep", TEXT.replace("item.Article", field)))["refusal"]
+
+
+def test_each_function_has_a_line_of_help() -> None:
+    names = {item["name"].rpartition(".")[2] for item in list_functions()}
+    wanted = {name.rpartition(".")[2] for name in SHIPPED_FUNCTIONS if name[0].isalpha()} | {"date", "filter", "lookup"}
+    assert wanted - names <= {"in", "none"}

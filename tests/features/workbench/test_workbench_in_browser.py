@@ -1,0 +1,143 @@
+"""Maps are built in a browser: suggested in an empty folder, and by hand from a dead letter."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Browser, Locator, Page, expect
+from support.page_bus import check_accessibility, open_page_bus, open_tab, take_screenshots
+from support.page_steps import press
+from support.workbench import BOOKING, CONFIG, INVOICE
+
+from esb.config.loader import load
+from esb.features.workbench.folder_site import serve_folder
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import open_config_harness
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+LAPTOP = {"width": 1366, "height": 660}
+
+
+async def settle(tab: Page, picture: str = "") -> None:
+    await tab.wait_for_selector("#bench[data-ready]:not([data-busy])")
+    if picture:
+        await check_accessibility(tab)
+        await take_screenshots(tab, f"workbench-{picture}")
+
+
+def row(tab: Page, tree: str, name: str, number: int = 0) -> Locator:
+    return (
+        tab.locator(f"#{tree} [role=treeitem]")
+        .filter(has=tab.locator(".name").get_by_text(name, exact=True))
+        .nth(number)
+    )
+
+
+async def choose_file(tab: Page, label: str, name: str, content: str) -> None:
+    await tab.get_by_label(label).set_input_files({"name": name, "mimeType": "text/plain", "buffer": content.encode()})
+    await expect(tab.locator("main")).to_contain_text(name)
+
+
+async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser: Browser, tmp_path: Path) -> None:
+    file = tmp_path / "routes.toml"
+    async with serve_folder(file) as links, open_tab(browser, links.page_url, viewport=LAPTOP) as tab:
+        await tab.goto(links.issue("me"))
+        await tab.get_by_label("Name").fill("invoices")
+        await press(tab, "Begin")
+        await settle(tab, "empty")
+        await choose_file(tab, "File of a sample", "large.xml", "x" * 10_000_001)
+        await expect(tab.locator("#message")).to_contain_text("a sample may have 10,000,000")
+        await choose_file(tab, "File of a sample", "invoice.xml", INVOICE)
+        await choose_file(tab, "File of the wanted result", "booking.json", BOOKING)
+        await expect(row(tab, "fields", "Remark")).to_contain_text("<img src=x onerror=alert(1)>")
+        await settle(tab)
+        await press(tab, "Suggest")
+        await expect(tab.locator("#verdict")).to_have_text("2 differences")
+        await settle(tab, "suggested")
+        await press(tab, "Use a lookup")
+        await tab.get_by_label('item.Amount["@unit"]').check()
+        await press(tab, "Create the lookup")
+        await expect(tab.locator("#verdict")).to_contain_text("as wanted")
+        await expect(row(tab, "fields", "Name", 0)).to_contain_class("is-unused")
+        await expect(row(tab, "fields", "Name", 1)).not_to_contain_class("is-unused")
+
+        await press(tab, "Add a sample")
+        await tab.get_by_role("dialog").get_by_label("Text").fill(INVOICE.replace("LTR", "KGM"))
+        await press(tab, "Use it")
+        await press(tab, "Add the row")
+        await tab.keyboard.type('Kilo, "net"')
+        await expect(row(tab, "result", "unit", 1)).to_contain_text(r'"Kilo, \"net\""')
+        await tab.set_viewport_size({"width": 768, "height": 900})
+        await settle(tab, "lookup")
+        for pane in ("#fields", "#grid", "#result"):
+            await expect(tab.locator(pane)).to_be_in_viewport(ratio=0.99)
+
+        await tab.reload()
+        await expect(tab.locator("#samples button")).to_have_text(["invoice.xml", "sample 1"])
+        await tab.locator("#samples button").first.click()
+        await expect(tab.locator("#verdict")).to_contain_text("as wanted")
+        await press(tab, "Keep as a test")
+        await expect(tab.locator("#message")).to_contain_text("Saved routes.toml, 1 lookup, and 1 test")
+
+    registry = load_plugins()
+    config = load(file, registry, include_tests=True)
+    assert [test.name for test in config.tests] == ["invoices-invoice"]
+    async with open_config_harness(config, registry, tmp_path) as bus:
+        await bus.send("invoices", INVOICE.replace("MTR", "KGM"))
+        await bus.settled()
+        assert json.loads(bus.targets["invoices-out"].bodies[0]) == json.loads(
+            BOOKING.replace("Meter", r"Kilo, \"net\"")
+        )
+
+
+async def test_a_map_is_built_by_clicks_and_keys_on_a_dead_letter_and_applied(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus, open_tab(browser, bus.url, viewport=LAPTOP) as tab:
+        books, keys, text = bus.harness.targets["books"], tab.keyboard, tab.get_by_label("Text of the map")
+        books.answer("422", "200")
+        await bus.harness.send("invoices", INVOICE)
+        await bus.harness.settled()
+        await tab.goto(f"/ui/held/dead/item/{books.received[0].id}")
+        await tab.get_by_role("main").get_by_role("link", name="Workbench").click()
+        await expect(row(tab, "result", "number")).to_contain_text("R-2041")
+        await choose_file(tab, "File of the wanted result", "booking.json", BOOKING)
+
+        await row(tab, "result", "customer").click()
+        await row(tab, "fields", "Name", 1).click()
+        await row(tab, "fields", "Price").click()
+        await keys.type("prices")
+        await row(tab, "result", "unit").click()
+        await row(tab, "fields", "@unit").click()
+        await press(tab, "New lookup")
+        await keys.type("units\n")
+        await press(tab, "Add the rows")
+        await press(tab, "Map")
+
+        await row(tab, "result", "quantity").click()
+        await keys.type("decim")
+        await expect(tab.locator("#help-line")).to_contain_text("an exact decimal")
+        await settle(tab, "completion")
+        await keys.type("\nit\n.Am\n\n")
+        await keys.press("Alt+1")
+        await keys.press("End")
+        await keys.press("Enter")
+        await expect(tab.locator("#faults")).to_contain_text("in Position 1: Article OAK-20")
+        await keys.press("Control+z")
+        await expect(tab.locator("#faults")).to_be_hidden()
+        written = await text.input_value()
+        assert (
+            "customer = 'body.Invoice.Partner[@role=buyer].Name'\nprices = 'body.Invoice.Position[*].Price'" in written
+        )
+        assert """unit = 'lookup("units", item.Amount["@unit"])'\nquantity = 'decimal(item.Amount)'\n""" in written
+
+        await keys.press("Control+s")
+        await tab.get_by_role("link", name="Show the plan").click()
+        await expect(tab.locator("main")).to_contain_text("units.csv")
+        await press(tab, "Apply", "is running")
+        assert (tmp_path / "lookups/units.csv").read_text() == "code,value\nMTR,Meter\nLTR,Liter\n"
+        await tab.goto("/ui/workbench")
+        await check_accessibility(tab)
+        await tab.get_by_role("link", name="invoices").click()
+        await expect(tab.locator("#verdict")).to_have_text("2 differences")
+        await expect(tab.locator("#save-state")).to_have_text("routes.toml")

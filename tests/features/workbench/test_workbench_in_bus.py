@@ -1,0 +1,184 @@
+"""The workbench of a running bus: rights, hidden values, drafts, and its process."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from support.page_bus import PageBus, open_page_bus
+from support.users import USERS, bearer, limited_user, user_section
+from support.waiting import until
+from support.workbench import CONFIG, INVOICE, UNITS, edited, sample
+
+from esb.admin.changes import plan_process
+from esb.admin.changes.plan_main import make_plan
+from esb.errors import Busy
+from esb.features.drafts import applying
+from esb.features.workbench import process
+from esb.features.workbench.process import TrialProcess
+from esb.features.workbench.trial.__main__ import JobRunner
+
+PROTECTED = """
+[bus]
+hide = ["City"]
+step_timeout = "1h"
+budget = 1000000000000
+[var]
+password = "Qzvariable7"
+[secrets]
+field-key = "file:key"
+[route.protect]
+from = { memory = "protect" }
+do = [{ read = "json" }, { tokenize = ["body.iban"] }, { set = { "body.password" = '"Qzconstant7"' } }, { write = "json" }]
+to = ["books"]
+[[test]]
+name = "one"
+route = "invoices"
+given = { text = "<Invoice/>" }
+expect = { state = "done" }
+"""
+PEOPLE = USERS + user_section("adam", "admin") + limited_user("olaf", 'other = ["payloads"]', "admin")
+ARTICLE = "article = 'item.Article'"
+WITH_UNIT = f"""{ARTICLE}\nunit = 'lookup("units", item.Amount["@unit"])'\n{UNITS}"""
+TABLES = {"units.csv": "code,unit\nMTR,Meter\nLTR,Liter\n"}
+
+
+@pytest.fixture
+async def bus(tmp_path: Path) -> AsyncIterator[PageBus]:
+    files = {"key": "k" * 40, "lookups/a.csv": "a\n", "lookups/z.csv": "z\n"}
+    async with open_page_bus(tmp_path, CONFIG + PROTECTED + PEOPLE, files) as opened:
+        yield opened
+
+
+@pytest.fixture
+def without_processes(monkeypatch: pytest.MonkeyPatch) -> None:
+    runner = JobRunner()
+
+    async def run(self: TrialProcess, job: bytes) -> bytes:
+        return msgspec.json.encode(await runner.run(job))
+
+    monkeypatch.setattr(TrialProcess, "run", run)
+    monkeypatch.setattr(plan_process, "_run_process", lambda job: asyncio.to_thread(make_plan, job))
+
+
+async def call(bus: PageBus, path: str, fields: Any = None, user: str = "ada", status: int = 200) -> Any:
+    path = path if "/" in path else f"/workbench/{path}"
+    response = await bus.client.request("GET" if fields is None else "POST", path, json=fields, headers=bearer(user))
+    assert response.status == status, await response.text()
+    return await response.json()
+
+
+async def save(bus: PageBus, status: int = 200, **more: Any) -> Any:
+    opened = await call(bus, "open", {"route": "invoices"})
+    fields = {"tables": TABLES, "samples": [sample()], "versions": opened["versions"], **more}
+    return await call(bus, "save", edited(opened, ARTICLE, WITH_UNIT, **fields), status=status)
+
+
+async def apply(bus: PageBus, saved: Any, status: int = 200) -> Any:
+    plan = await call(bus, f"/drafts/plan?draft={saved['draft']}")
+    fields = {"draft": saved["draft"], "revision": saved["revision"], "plan": plan["hash"]}
+    return await call(bus, "/drafts/apply", fields, status=status)
+
+
+@pytest.mark.usefixtures("without_processes")
+class TestInOneProcess:
+    async def test_only_an_admin_works_here_and_sees_samples_only_with_the_right(self, bus: PageBus) -> None:
+        for path in ("open", "try", "suggest", "save"):
+            await call(bus, path, {}, "paula", 403)
+        assert len((await call(bus, "open", {"route": "invoices"}))["samples"]) == 1
+        assert (await call(bus, "open", {"route": "invoices"}, "adam"))["samples"] == []
+
+    async def test_a_trial_does_not_load_other_routes(self, bus: PageBus, tmp_path: Path) -> None:
+        file = tmp_path / "routes.toml"
+        file.write_text(file.read_text().replace('memory = "other"', 'nothing = "other"'))
+        tried = await call(bus, "try", edited(await call(bus, "open", {"route": "invoices"}), samples=[sample()]))
+        assert (tried["faults"], len(tried["outputs"])) == ([], 1)
+
+    async def test_a_stored_message_comes_masked_and_only_with_the_right_for_its_route(self, bus: PageBus) -> None:
+        own, other = [(await bus.harness.send(route, INVOICE)).id for route in ("invoices", "other")]
+        for user, uid, status in (("adam", own, 403), ("olaf", own, 403), ("olaf", other, 200), ("ada", "none", 404)):
+            await call(bus, f"/ui/workbench/messages/{uid}", user=user, status=status)
+        taken = await call(bus, f"/ui/workbench/messages/{own}")
+        assert taken["is_masked"]
+        opened, field = await call(bus, "open", {"route": "invoices"}), "city = 'string(raw).reverse()'"
+        tried = await call(bus, "try", edited(opened, ARTICLE, field, samples=[taken]))
+        assert tried["faults"] == []
+        shown = json.loads(tried["outputs"][0]["text"])["lines"][0]["city"][::-1]
+        assert "Weber" in shown and "Bonn" not in shown
+        assert f"/messages/{own}" in str(await call(bus, "/actions"))
+
+    async def test_no_expression_reaches_a_secret_variable_or_the_value_of_a_token(self, bus: PageBus) -> None:
+        await bus.harness.send("protect", '{"iban": "Qziban7"}')
+        await bus.harness.settled()
+        (token,) = bus.harness.targets["books"].bodies
+        opened = await call(bus, "open", {"route": "protect"})
+        tried = await call(bus, "try", edited(opened, "tokenize", "decrypt", samples=[sample(token)]))
+        assert [fault["code"] for fault in tried["faults"] if fault["severity"] == "error"] == ["M681"]
+        step = "set = { 'body.x' = 'base64.encode(bytes(var.password))' }"
+        tried = await call(bus, "try", edited(opened, 'tokenize = ["body.iban"]', step, samples=[sample("{}")]))
+        assert "Qz" not in f"{opened}{tried}"
+        assert base64.b64decode(json.loads(tried["outputs"][0]["text"])["x"]) == b"***"
+
+    async def test_saving_makes_one_draft_whose_apply_writes_the_text_the_table_and_the_test(
+        self, bus: PageBus, tmp_path: Path
+    ) -> None:
+        before, first = (tmp_path / "routes.toml").read_text(), await save(bus)
+        saved = await save(bus, draft=first["draft"], revision=first["revision"])
+        assert len((await call(bus, "/drafts"))["drafts"]) == 1
+        assert not any((tmp_path / name).exists() for name in saved["files"][1:])
+        assert (await apply(bus, saved))["applied"]
+        assert (tmp_path / "routes.toml").read_text() == before.replace(f"{ARTICLE}\n", WITH_UNIT)
+        await bus.harness.send("invoices", INVOICE)
+        await bus.harness.settled()
+        assert bus.harness.targets["books"].bodies == [(tmp_path / "tests/invoices-invoice.books.json").read_bytes()]
+        assert b"Liter" in bus.harness.targets["books"].bodies[0]
+
+    async def test_a_failed_apply_removes_the_new_files(
+        self, bus: PageBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        async def fail(*arguments: Any) -> None:
+            raise Busy("not now")
+
+        monkeypatch.setattr(applying, "apply_plan", fail)
+        await apply(bus, saved := await save(bus), 503)
+        assert not any((tmp_path / name).exists() for name in saved["files"][1:])
+
+    async def test_no_draft_overwrites_a_file_or_names_one_elsewhere(self, bus: PageBus, tmp_path: Path) -> None:
+        await save(bus, 400, tables={"../units.csv": "a\n"})
+        assert "has changed on disk" in (await save(bus, 409, versions={"routes.toml": "old"}))["title"]
+        saved = await save(bus)
+        (tmp_path / "lookups/units.csv").write_text("code,unit\n")
+        assert "units.csv has been created" in str(await call(bus, f"/drafts/plan?draft={saved['draft']}"))
+        assert "units.csv has been created" in (await save(bus, 409, samples=[]))["detail"]
+
+
+@pytest.mark.slow
+async def test_the_bus_delivers_while_an_expression_computes_until_it_is_stopped(
+    bus: PageBus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened, limits, timeout = await call(bus, "open", {"route": "invoices"}), [], asyncio.timeout
+
+    def note_limit(seconds: float) -> asyncio.Timeout:
+        limit = timeout(seconds)
+        limits.extend([limit] if seconds == process.TIMEOUT_S else [])
+        return limit
+
+    monkeypatch.setattr(asyncio, "timeout", note_limit)
+    endless = (
+        "x = '" + "".join(f'string(raw).split("").all({name}, ' for name in "abcde") + 'a + b + c + d + e != "")))))\''
+    )
+    slow = asyncio.create_task(call(bus, "try", edited(opened, ARTICLE, endless, samples=[sample()]), status=400))
+    await until(lambda: limits)
+    await bus.harness.send("invoices", INVOICE)
+    await bus.harness.settled()
+    assert len(bus.harness.targets["books"].bodies) == 1
+    assert not slow.done()
+    limits[0].reschedule(0)
+    assert "was stopped" in (await slow)["title"]
+    assert (await call(bus, "try", edited(opened, samples=[sample()])))["outputs"]

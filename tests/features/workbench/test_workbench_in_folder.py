@@ -1,0 +1,110 @@
+"""`esb workbench` without a bus."""
+
+from __future__ import annotations
+
+import codecs
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import msgspec
+import pytest
+from support.workbench import CONFIG, UNITS, edited
+
+from esb.features.workbench.folder_site import serve_folder
+from esb.features.workbench.process import TrialProcess
+from esb.features.workbench.trial.__main__ import JobRunner
+
+Call = Callable[..., Awaitable[Any]]
+WITH_LOOKUP = CONFIG.replace("'item.Article'", """'lookup("units", item.Article)'""") + UNITS
+
+
+@pytest.fixture(autouse=True)
+def _without_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(self: TrialProcess, job: bytes) -> bytes:
+        return msgspec.json.encode(await JobRunner().run(job))
+
+    monkeypatch.setattr(TrialProcess, "run", run)
+
+
+def new_browser() -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True))
+
+
+@asynccontextmanager
+async def open_folder(folder: Path) -> AsyncIterator[Call]:
+    async with serve_folder(folder / "routes.toml", "invoices") as links, new_browser() as browser:
+        token = re.search(r'"csrf": "(.+?)"', await (await browser.get(links.issue("me"))).text())[1]
+
+        async def call(path: str, fields: Any, status: int = 200) -> Any:
+            response = await browser.post(
+                f"{links.page_url}/workbench/{path}", json=fields, headers={"X-CSRF-Token": token}
+            )
+            assert response.status == status, await response.text()
+            return await response.json()
+
+        yield call
+
+
+async def test_saving_keeps_comments_line_ends_and_marks_and_can_be_repeated(tmp_path: Path) -> None:
+    file, table = tmp_path / "routes.toml", tmp_path / "lookups/units.csv"
+    file.write_bytes(before := codecs.BOM_UTF8 + WITH_LOOKUP.replace("\n", "\r\n").encode())
+    table.parent.mkdir()
+    table.write_bytes(codecs.BOM_UTF8 + b"code;unit\r\n")
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        versions = opened["versions"]
+        for name in ("no", "id"):
+            tables = {"units.csv": opened["tables"]["units.csv"] + f"{name};Stück\r\n"}
+            saved = await call("save", edited(opened, "number =", f"{name} =", versions=versions, tables=tables))
+            versions = saved["versions"]
+    assert file.read_bytes() == before.replace(b"number =", b"id =")
+    assert table.read_bytes() == codecs.BOM_UTF8 + "code;unit\r\nid;Stück\r\n".encode()
+
+
+@pytest.mark.parametrize("changed", ["routes.toml", "lookups/units.csv", ""])
+async def test_nothing_is_written_after_a_change_on_disk_or_for_a_text_with_errors(
+    tmp_path: Path, changed: str
+) -> None:
+    files = {"routes.toml": WITH_LOOKUP, "lookups/units.csv": "code,unit\n"}
+    (tmp_path / "lookups").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        if changed:
+            files[changed] += "\n"
+            (tmp_path / changed).write_text(files[changed])
+        change = ("number =", "no =") if changed else ('["books"]', '["boks"]')
+        fields = edited(opened, *change, versions=opened["versions"], tables={"units.csv": "code,unit\na,b\n"})
+        assert ("has changed on disk" if changed else "E206") in str(await call("save", fields, 409))
+    assert {name: (tmp_path / name).read_text() for name in files} == files
+
+
+async def test_only_the_browser_of_the_link_is_served(tmp_path: Path) -> None:
+    async with serve_folder(tmp_path / "routes.toml") as links, new_browser() as first, new_browser() as second:
+        link, address = links.issue("me"), f"{links.page_url}/workbench/open"
+        assert "New route" in await (await first.get(link)).text()
+        assert (await second.get(link)).status == (await second.post(address, json={})).status == 401
+        assert (await first.post(address, json={})).status == 403
+        assert (await first.get(links.page_url, headers={"Host": "example.org"})).status == 421
+
+
+@pytest.mark.slow
+async def test_the_command_opens_in_an_empty_folder_and_leaves_it_empty(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "esb.cli", "workbench", "orders"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as served:
+        try:
+            link = served.stdout.readline().strip()
+            assert link.startswith("http://127.0.0.1:")
+            async with new_browser() as browser:
+                assert "<h1>orders</h1>" in await (await browser.get(link)).text()
+        finally:
+            served.send_signal(signal.SIGTERM)
+    assert list(tmp_path.iterdir()) == []
