@@ -16,7 +16,7 @@ from esb.features.new_map import text_terms as texts
 from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms
 from esb.features.new_map.expression import compose, literal, spell
-from esb.features.new_map.names import OFTEN_MISSING
+from esb.features.new_map.names import OFTEN_MISSING, is_line_name
 from esb.features.new_map.outline import Gap, Rule
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit, with_default
@@ -215,7 +215,8 @@ def _plain(wanted: Wanted) -> Iterator[object]:
 def _is_written_position(term: Term) -> bool:
     """Whether the sender numbers its items, so that they need not be counted."""
     column = term.sources[0]
-    return not column.is_derived and column.cost < 0.5 and column.name.has("position", "id", "line")
+    is_line_id = column.name.has("id") and any(is_line_name(key) and not key.endswith("s") for key in column.keys)
+    return not column.is_derived and column.cost < 0.5 and (column.name.has("position", "line") or is_line_id)
 
 
 def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
@@ -237,7 +238,8 @@ def _rank(terms: Sequence[Term], wanted: Wanted) -> list[Term]:
 
 
 def _resembles(term: Term, wanted: Wanted) -> bool:
-    is_amount = len(term.sources) > 1 and wanted.name.has("amount")
+    is_priced = all(any(word in column.name.near for column in term.sources) for word in ("quantity", "price"))
+    is_amount = len(term.sources) > 1 and (is_priced or wanted.name.has("amount"))
     return is_amount or any(wanted.name.resembles(column.name) for column in term.sources)
 
 
@@ -263,25 +265,36 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
     if other.doubt and not best.any_doubt and other.total_cost > best.total_cost:
         return False
     own, its = best.sources[0], other.sources[0]
+    if its.is_derived and not its.keys and its.name.has("position") and other.total_cost < 2:
+        return own.name.own != wanted.name.own or wanted.name.has("id") or len(wanted.distinct) == 1
     if its.is_derived and len(best.sources) == 1 and _gives_the_same(its, own, wanted):
         return False
     is_named = _likeness(best, wanted) > _likeness(other, wanted)
     is_detour = other.cost > best.cost + 0.5 and other.total_cost + bool(other.any_doubt) >= best.total_cost + 0.5
     if is_detour and (wanted.evidence >= 5 or (is_named and len(wanted.distinct) > 1)):
         return False
-    is_repetition = its.cost >= own.cost + 0.5 and not own.doubt and (is_named or bool(own.name.own & its.name.own))
-    is_currency = own.name.has("currency") and its.name.has("currency")
-    return not (is_repetition or is_currency or (is_named and len(wanted.distinct) > 2))
+    is_settled = is_named and len(wanted.distinct) > 2 and own.name.own == wanted.name.own
+    return not is_settled and not _is_repetition(its, own, wanted, is_named=is_named)
+
+
+def _is_repetition(other: Column, best: Column, wanted: Wanted, *, is_named: bool) -> bool:
+    """Whether another field only repeats the best one, as the lines repeat a value of the head."""
+    distance = other.cost - best.cost
+    if best.name.has("currency") and other.name.has("currency"):
+        return distance >= 0.5 or all(column.keys[-1].startswith("@") for column in (best, other) if column.keys)
+    is_alike = is_named or bool(best.name.own & other.name.own)
+    return not best.doubt and is_alike and (distance >= 0.9 or (distance >= 0.5 and len(wanted.distinct) > 1))
 
 
 def _gives_the_same(derived: Column, best: Column, wanted: Wanted) -> bool:
     """Whether a total is one that the sender has written too, or that another list gives too."""
-    if not derived.keys and derived.name.has("position"):
-        return False
     if best.is_derived:
         is_count = best.name.has("quantity") and wanted.name.resembles(best.name) and not derived.name.has("quantity")
         is_same_list = (is_count or best.name.own == derived.name.own) and best.keys[-1:] == derived.keys[-1:]
-        return is_same_list or (wanted.evidence >= 4 and best.keys != derived.keys)
+        is_of_made_list = not best.keys or not derived.keys
+        return is_same_list or (wanted.evidence >= (2 if is_of_made_list else 4) and best.keys != derived.keys)
+    if derived.name.has("amount") and best.name.has("amount") and wanted.name.has("amount"):
+        return wanted.evidence >= 3 and not best.name.spelled.isdisjoint(wanted.name.spelled)
     return wanted.evidence >= 3 and wanted.name.likeness(best.name) >= wanted.name.likeness(derived.name) / 2
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.features.new_map.expression import Expression, Ref, compose, literal, spell, with_variables
 from esb.features.new_map.flat_lists import Levels, flatten
-from esb.features.new_map.names import Name, is_line_name, singular
+from esb.features.new_map.names import Name, is_line_name, singular, words_of
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.values import has_value, leaves_of, loose_keys, number_of, text_of
 
@@ -122,6 +122,7 @@ class ListChooser:
         cost = found.cost + len(above) / 4 - likeness / 4
         if found.is_single:  # of elements within one another, the one with the name of a line repeats
             cost += 1 - len(found.keys) / 100 - is_line_name(found.keys[-1]) / 3
+            cost += self._is_too_small(found, lists)
         plain = Arrangement(
             expression=(_through_lines(found, scope),), items=lists, keys=found.keys, cost=cost, doubt=found.doubt,
             is_single=found.is_single,
@@ -136,6 +137,13 @@ class ListChooser:
             for inner in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items).lists:
                 if inner.cost < 0.2 and (not inner.is_single or is_line_name(inner.keys[-1])):
                     yield from self._list_flattened(flatten(found, inner, scope.source), (*above, found))
+
+    def _is_too_small(self, found: SourceList, lists: Lists) -> bool:
+        """Whether an element of XML has one value, where the wanted items have several and another name."""
+        items = (item for items in lists for item in items)
+        is_leaf = self._scope.source.format == "xml" and not any(isinstance(item, dict) for item in items)
+        has_several = any(len(list(leaves_of(self._wanted[case][at]))) > 1 for case, at in self._probes[:1])
+        return is_leaf and has_several and self._name.own.isdisjoint(words_of(found.keys[-1]))
 
     def _may_suffice(self, found: SourceList, above: Sequence[SourceList]) -> bool:
         """A list of an outer map is the same for all items, so it is only read if it fits the first ones."""

@@ -26,7 +26,7 @@ from esb.features.new_map.scopes import (
     single_of,
 )
 from esb.features.new_map.terms import Wanted
-from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, number_of, text_of
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, leaves_of, number_of, text_of
 
 MAX_FIELDS: Final = 1000
 _MAX_LISTED_ITEMS: Final = 30
@@ -143,7 +143,7 @@ class _Matcher:
         return Listed(items)
 
     def _match_each(self, pending: _Pending, path: Keys, lists: Sequence[Sequence[Any]], found: Arrangement) -> Each:
-        if found.is_single and is_line_name(found.keys[-1]):
+        if found.is_single and (is_line_name(found.keys[-1]) or (self._source.format == "xml" and _has_numbers(lists))):
             self.lines.add(found.keys)
         scope = self._enter(pending.scope, found)
         indexes = _list_indexes(scope.depth, found)
@@ -227,6 +227,11 @@ def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[Flat
         reader.read_item(place, [one.whole[name] for one in items])
         reader.columns[start:] = [one for one in reader.columns[start:] if not inner or one.keys[: len(inner)] != inner]
         inner = keys
+
+
+def _has_numbers(lists: Sequence[Sequence[Any]]) -> bool:
+    """Whether the items have numbers, which other fields may add up."""
+    return any(map(is_number, leaves_of(list(lists[0]))))
 
 
 def _count_made(made: Ref, lists: Sequence[Sequence[Any]], doubt: str) -> Column:

@@ -250,7 +250,7 @@ class Reader:
             texts = {text_of(single_of(item, path, self._source)) for item in items} - {""}
             rank = _rank_qualifier(Name((*keys, *path), self._source.format), texts, is_pair=len(paths) <= 3)
             rank = 0 if self._source.has_rows and rank < 2 else rank  # rows are mostly records of one kind
-            is_sure = rank >= 4 or (rank >= 3 and len(path) == 1 and not is_segment)
+            is_sure = rank >= (3 if len(path) == 1 and not is_segment else 4) and (not is_segment or "OBX" in keys[-1:])
             if rank and (len(texts) > 1 if is_several else is_sure):
                 is_leading = at == 0 or path[-1].startswith("@")
                 found.append(Qualifier(path, rank + is_leading / 2 - len(path) / 10))
@@ -312,7 +312,7 @@ def _rank_qualifier(name: Name, texts: set[str], *, is_pair: bool) -> float:
     if not 0 < len(texts) <= _MAX_QUALIFIER_VALUES or max(map(len, texts)) > 60:
         return 0
     by_name = max(_QUALIFIER_WORDS.get(word, 0) for word in (*name.own, "")) + 3 * name.has(*_FLAG_WORDS)
-    if by_name >= 2:
+    if by_name >= 2 + is_value:
         return by_name - is_value / 2
     is_words = all(re.fullmatch(r"[^\W\d]+([ .-][^\W\d]+)*", text) for text in texts)
     is_short = all(re.fullmatch(r"[A-Z]{1,4}|[A-Z]{1,2}[0-9]|[0-9]{3}", text) for text in texts)

@@ -95,5 +95,5 @@ def weigh_evidence(values: Iterable[Any]) -> float:
     for value in values:
         text = "1" if isinstance(value, bool) or value in ("true", "false") else text_of(value)
         text = text.rstrip("0") if "." in text or "," in text else text
-        weight += sum(1.5 if sign.isalpha() else 0.5 if sign == "0" else sign.isdigit() for sign in text.lstrip("0"))
+        weight += sum(1.4 if sign.isalpha() else 0.5 if sign == "0" else sign.isdigit() for sign in text.lstrip("0"))
     return weight
