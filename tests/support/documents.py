@@ -231,6 +231,8 @@ class Reader:
         """Types one command. One that only looks, and whose page shows something else than it printed, is typed again,
         as a reader does who waits for it."""
         line = self.filled(re.sub(r"\s+# .*", "", command.text))
+        if command.text.endswith("# until Ctrl-C"):
+            return self._starts_and_ends(line, command)
         if "$(date" in line:  # it cuts the time to seconds, and must not name one before the last command
             second = int(time.time())
             block_until(lambda: int(time.time()) > second)
@@ -254,6 +256,13 @@ class Reader:
             self.words["HASH"] = plans[-1]
         if "KEY" in command.shown:
             self.words["KEY"] = output.text.splitlines()[0].strip()
+        return output
+
+    def _starts_and_ends(self, line: str, command: Command) -> CommandOutput:
+        """Runs a command that does not end by itself, until it has printed what the page shows."""
+        self.terminal.type(f": > .printed; {line} > .printed 2>&1 &")
+        output = self.does(Command("cat .printed", 0, command.shown, command.place))
+        self.terminal.type("kill $!; wait $!; rm .printed")
         return output
 
     def filled_shown(self, line: str) -> str:
