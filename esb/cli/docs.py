@@ -153,6 +153,6 @@ def format_hits(typed: str, name: str) -> str:
 
 def _format_hit(hit: Hit) -> str:
     entry = hit.entry
-    is_whole_topic = " › " not in entry.title and entry.path != INDEX
+    is_whole_topic = entry.begins_page and entry.path != INDEX
     place = topic_name(MANUAL / entry.path) + ("" if is_whole_topic else f"#{entry.anchor}")
     return "\n  ".join(filter(None, (entry.title, hit.line, f"esb docs {place}")))

@@ -43,6 +43,7 @@ class Entry(Struct, frozen=True):
     anchor: str
     title: str
     """The title of the page, and the heading."""
+    begins_page: bool
     markdown: str
     weight: float
     names: Mapping[str, int]
@@ -100,6 +101,7 @@ def _list_entries(path: str, markdown: str, summary: str) -> Iterator[Entry]:
             path=path,
             anchor=section.anchor,
             title=f"{page} › {section.title}" if section.level > 1 else page,
+            begins_page=section.level == 1,
             markdown=section.markdown,
             weight=next(weight for pattern, weight in WEIGHTS if re.search(pattern, f"{path}#{section.anchor}")),
             names=names,

@@ -27,7 +27,7 @@ IN_SQL = re.compile(rf"{COLUMN} (?:NOT )?(?:LIKE|GLOB)|(?:instr|substr)\((?:lowe
 IN_TEMPLATE = re.compile(rf"""\b{NAMES}\.(?:{"|".join(METHODS)})\(|["'] (?:not )?in [\w.]*\b{NAMES}\b(?!\.)""")
 
 EXCEPTIONS = {
-    "a person searches for these words": "_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON _score",
+    "a person searches for these words": "_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON",
     "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
         Postgresql._errors FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
         Mailbox.open Mailbox._log_in""",
@@ -40,6 +40,7 @@ EXCEPTIONS = {
     "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",
     "the editor opens at the row and the cell that the error names": "find_bad_row _find_column",
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
+    "the text is a heading of the manual": "_find_names",
     "no words are read": "_of_problems _parse_reply_text move_keys_to_split is_simple_delivered _encoding_error",
 }
 
