@@ -58,8 +58,8 @@ class Difference(Struct, frozen=True):
         if self.wanted is UNSET:
             return f"{place}: not expected, it was {format_value(self.got)}"
         got = "it is missing" if self.got is UNSET else f"it was {format_value(self.got)}"
-        looks_equal = type(self.wanted) is type(self.got) is str and _composed(self.wanted) == _composed(self.got)
-        hint = "; one of them has its accents as separate characters" if looks_equal else ""
+        is_equivalent = type(self.wanted) is type(self.got) is str and _composed(self.wanted) == _composed(self.got)
+        hint = "; one of them has its accents as separate characters" if is_equivalent else ""
         return f"{place}: expected {format_value(self.wanted)}, {got}{hint}"
 
 
