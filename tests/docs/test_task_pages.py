@@ -10,7 +10,6 @@ from support.paths import ROOT
 
 TASKS = ROOT / "docs" / "tasks"
 PAGES = sorted(TASKS.rglob("*.md"))
-WITHOUT_OPENING_EXAMPLE = ("README.md", "testing.md")
 MAX_SENTENCES = 2
 EXAMPLE = re.compile(r"^(```|!\[|1\. )", re.MULTILINE)
 """A block of code, a picture, or numbered steps."""
@@ -31,7 +30,7 @@ def count_opening_sentences(text: str) -> int:
 
 @pytest.mark.parametrize(
     "page",
-    [page for page in PAGES if page.name not in WITHOUT_OPENING_EXAMPLE],
+    [page for page in PAGES if page.name != "README.md"],
     ids=lambda page: str(page.relative_to(TASKS)),
 )
 def test_a_task_page_begins_with_an_example_after_two_sentences_at_most(page: Path) -> None:

@@ -147,7 +147,6 @@ UNIDIOMATIC = re.compile(
     re.IGNORECASE,
 )
 """Write "is in", "its own", "folder missing", "house rules" and "takes effect"."""
-UNCHECKED = ("esb/features/new_map/", "docs/tasks/map-from-samples.md")
 
 
 @pytest.mark.slow
@@ -157,7 +156,7 @@ def test_no_text_has_an_unidiomatic_phrase() -> None:
     for folder in ("docs", "esb", "plugins", "examples"):
         files += [path for path in (ROOT / folder).rglob("*") if path.suffix in (".md", ".py", ".toml", ".html", ".js")]
     found = {str(path.relative_to(ROOT)): UNIDIOMATIC.findall(path.read_text("utf-8")) for path in files}
-    assert {file: phrases for file, phrases in found.items() if phrases and not file.startswith(UNCHECKED)} == {}
+    assert {file: phrases for file, phrases in found.items() if phrases} == {}
 
 
 @pytest.mark.parametrize(

@@ -132,7 +132,7 @@ class FieldChooser:
         return self._neutral_operand([best], wanted)
 
     def _find_twin(self, column: Column, best: Term, wanted: Wanted) -> Column | None:
-        """Another column that could stand in the place of one operand."""
+        """Another column that could replace one operand."""
         for other in self._scope.columns if not column.is_derived else ():
             is_equal = other not in best.sources and all(
                 other.values[case] == column.values[case] for case in chain(wanted.probes, self._scope.probes)

@@ -254,7 +254,7 @@ def list_joins(pieces: Sequence[Term], wanted: Wanted) -> Iterator[Term]:
 
 
 def list_pieces(column: Column, own: str, text: str) -> Iterator[Term]:
-    """The forms in which a column can stand in a longer text. `own` is its value beside that text."""
+    """The forms in which a column can appear in a longer text. `own` is its value beside that text."""
     copy = Term.of(column)
     yield copy
     yield from (copy.then_text(f"{name}({{}})", change, cost=0.5) for name, change in _CASES.items())
