@@ -127,7 +127,7 @@ class Desk:
         present = {file: texts[file].on_disk, **({} if self._is_in_bus else self._read_tables(tables))}
         for name, text in present.items():
             if request["versions"].get(name) != version_of(text.encode()):
-                raise DraftOutdated(f"{name} has changed on disk since it was opened; nothing was overwritten")
+                raise DraftOutdated(f"{name} has changed on disk, and is not overwritten; reload the page")
         route, text = await asyncio.to_thread(_merge, request, texts[file].shown)
         tests = await self._run("keep", texts, request) if request.get("samples") else {}
         named = "\n".join([text, *(item.shown for name, item in texts.items() if name != file)])

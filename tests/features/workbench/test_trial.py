@@ -154,6 +154,33 @@ async def test_a_second_map_shows_the_result_of_the_first_as_its_input() -> None
     assert (tried["outputs"][0]["map"], tried["outputs"][0]["text"]) == ("row", "sku\nOAK-20\nGLUE-5\n")
 
 
+async def test_a_split_shows_its_first_part_and_the_errors_of_all_parts() -> None:
+    text = TEXT.replace('{ map = "invoice" }', '{ split = "body.Invoice.Position" }, { map = "part" }')
+    tried = await run(text=text + "[map.part]\nsku = 'body.Article'\nrebate = 'body.Rebate'\n")
+    assert [fault["place"] for fault in tried["faults"] if fault["severity"] == "error"] == ["rebate"]
+    assert (tried["outputs"][0]["count"], json.loads(tried["outputs"][0]["text"])) == (2, {"sku": "OAK-20"})
+    assert next(list_leaves(tried["inputs"][0]["root"]))[0] == "body.Article"
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        "no;article\nR-2041;OAK-20\nR-2041;GLUE-5\n",
+        '<b:Booking xmlns:b="urn:b" no="R-2041"><b:Line>OAK-20</b:Line><b:Line>GLUE-5</b:Line></b:Booking>',
+        workbook([["no", "article"], ["R-2041", "OAK-20"], ["R-2041", "GLUE-5"]]),
+    ],
+    ids=["csv", "xml", "xlsx"],
+)
+async def test_a_new_route_shows_the_missing_fields_of_each_format_and_none_after_a_suggestion(wanted: Any) -> None:
+    given = [sample(wanted=wanted)]
+    begun = await run_new(samples=given)
+    assert begun["faults"] == []
+    assert any(row[3] == "missing" and "OAK-20" in row[4] for row in begun["outputs"][0]["rows"])
+    text = (await run_new("suggest", samples=given))["text"]
+    assert (await run_new(text=text, samples=given))["outputs"][0]["differences"] == 0
+    assert "tests/fresh-invoice.toml" in await run_new("keep", text, samples=given)
+
+
 async def test_a_suggestion_replaces_the_maps_and_keeps_source_target_and_own_steps() -> None:
     own = TEXT.replace("{ write", "{ keep = 'true', reason = 'no' }, { write")
     for text, has_note in ((TEXT, False), (own, True)):

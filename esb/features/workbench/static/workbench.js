@@ -7,6 +7,7 @@ import { decodeText, Session } from "./workbench-session.js";
 
 const TYPING_PAUSE_MS = 60;
 const SHOWN_CASES = 3;
+const MAX_BACKGROUND_CHARS = 300_000; // a larger sample would delay the result of the chosen one
 const MARK_WORDS = { other: "wanted", missing: "missing", extra: "not wanted" };
 const byId = (id) => document.getElementById(id);
 const setup = JSON.parse(byId("bench").dataset.setup);
@@ -63,7 +64,7 @@ async function runTrials() {
   try {
     const tried = await session.trySample(sample).finally(() => clearTimeout(slow));
     if (sample === session.sample) showTried(tried, round === trials.round);
-    for (const other of session.samples.filter((item) => item !== sample)) {
+    for (const other of session.samples.filter((item) => item !== sample && item.data.length < MAX_BACKGROUND_CHARS)) {
       if (round === trials.round) view.tones.set(other.id, toneOf(await session.trySample(other)));
     }
     showSamples();
@@ -120,6 +121,7 @@ function followEdit() {
 }
 
 function noteChange() {
+  for (const { id, data } of session.samples) if (data.length >= MAX_BACKGROUND_CHARS) view.tones.delete(id);
   session.storeWork();
   showFiles();
   scheduleTrial();

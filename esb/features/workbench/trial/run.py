@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import islice
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
@@ -147,22 +147,26 @@ class _TrialView:
         self._delivered = trial.list_delivered(self._result)
         self._place: Place = ("route", trial.route)
         self._faults: list[Fault] = []
+        self._given = sample.wanted
         self._wanted = dict(self._read_wanted(sample))
 
     def describe(self) -> Tried:
         outputs = [self._describe_output(target, item) for target, item in self._delivered.items()]
         errors, wanted = self._trial.services.errors, next(iter(self._wanted.values()), None)
         self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place)
-        self._faults += self._describe_step_errors()
+        is_empty = not outputs and self._recorder.last is not None and self._recorder.last[1] == {}
+        self._faults += () if is_empty else self._describe_step_errors()
         notes = list(self._result.decision.notes)
         if self._result.state == "unknown":
             notes.append(f"The route would now wait for {self._result.reason}. The workbench sends no request.")
+        elif is_empty:
+            notes.append("The map has no field yet, so nothing can be written.")
         elif not outputs and not self._faults:
             notes.append(f"No target gets this sample: {outcome_text(self._result)}")
         if self._trial.services.secrets.known_values():
             notes.append(_STAND_IN_NOTE)
         if not outputs and self._recorder.last is not None and self._recorder.inputs:
-            outputs = [_make_output("", *self._recorder.last, None, None)]
+            outputs = [self._describe_unwritten(*self._recorder.last)]
         return {"faults": self._faults, "inputs": self._describe_inputs(), "outputs": outputs, "notes": notes}
 
     def _read_wanted(self, sample: Sample) -> Iterator[tuple[str, Any]]:
@@ -180,6 +184,17 @@ class _TrialView:
         differences = None if target not in self._wanted else compare_trees(wanted, tree, item.format.name or "text")
         output = _make_output(target, self._recorder.maps.get(target, ""), tree, wanted, differences)
         return {**output, "format": item.format.name, "count": item.count, "text": format_text(item.body, item.format)}
+
+    def _describe_unwritten(self, map: str, tree: Any) -> Output:
+        """A body that reaches no target. Its values are not in the wanted format yet, so only missing fields show."""
+        first = next((to.target for to in self._config.routes[self._trial.route].recipients if to.target), "")
+        for target, given in self._given.items():
+            codecs, body = self._trial.services.codec, given.content
+            format = find_result_format(self._config, codecs, self._trial.route, target or first, body)
+            wanted = read_document(body, format)
+            missing = [item for item in compare_trees(wanted, tree, format.name) if item.got is UNSET]
+            return _make_output("", map, tree, wanted, missing or None)
+        return _make_output("", map, tree, None, None)
 
     def _describe_step_errors(self) -> Iterator[Fault]:
         specs = list(steps_before_delivery(self._config.routes[self._trial.route], self._config.targets))
