@@ -10,7 +10,7 @@ The workbench maps an order of 100 lines after each edit and compares it with th
 overview too. While it computes a slow expression, the time of a message is measured.
 
 The browsers are five streams of events: three show the overview,
-one the map, one a filtered overview. Runs with and without them take turns."""
+one the flow, one a filtered overview. Runs with and without them take turns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The map: sources, routes, cases and targets with their rates and states.
+"""The flow diagram: sources, routes, cases and targets with their rates and states.
 
 Each route has a band of its own, with its sources at the left and its cases at the right. Only the recipients are
 shared. A route or topic that is a recipient appears again as a source, so that no line runs backwards."""
@@ -68,7 +68,7 @@ class Drawing(Struct, frozen=True):
 
 
 def draw_map(graph: GraphJson, overview: Overview, routes: Sequence[Row]) -> Drawing:
-    """The map of these routes, from the response of `/graph`."""
+    """The diagram of these routes, from the response of `/graph`."""
     sketch = _Sketch(graph, overview, routes)
     for row in routes:
         sketch.add_route(row)
@@ -120,7 +120,7 @@ def _inner_box(column: Column, y: float, name: str) -> Box | None:
 
 
 class _Sketch:
-    """A map that grows from the top."""
+    """A diagram that grows from the top."""
 
     def __init__(self, graph: GraphJson, overview: Overview, shown: Sequence[Row]) -> None:
         self._overview = overview

@@ -1,4 +1,4 @@
-"""The figures of routes and targets as the overview and the map show them. Pure functions."""
+"""The figures of routes and targets as the overview and the flow diagram show them. Pure functions."""
 
 from __future__ import annotations
 

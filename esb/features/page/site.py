@@ -81,7 +81,7 @@ MENU: Final = (
     MenuEntry("Overview", "/", "overview", rank=10),
     MenuEntry("Routes", "/ui/routes", "route", rank=20, count=Count("routes")),
     MenuEntry("Targets", "/ui/targets", "target", rank=25, count=Count("targets")),
-    MenuEntry("Map", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
+    MenuEntry("Flow", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
     MenuEntry("Messages", "/ui/messages", "message", rank=40),
     MenuEntry("Dead letters", "/ui/held/dead", "dead", "Held", rank=10, count=Count("dead", "failing")),
     MenuEntry(

@@ -1,4 +1,4 @@
-"""The figures of the overview and of the map, without a browser."""
+"""The figures of the overview and of the flow diagram, without a browser."""
 
 from __future__ import annotations
 

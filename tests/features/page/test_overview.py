@@ -1,4 +1,4 @@
-"""The overview and the map in a browser."""
+"""The overview and the flow diagram in a browser."""
 
 from __future__ import annotations
 
