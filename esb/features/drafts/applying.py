@@ -24,7 +24,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.draft import actor_of, delete_draft, is_admin, read_draft, save_draft
-from esb.features.drafts.new_files import remove_files, replace_text, write_with_files
+from esb.features.drafts.new_files import remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
 
@@ -58,7 +58,8 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     await build_config(bus, config, bus.registry, moved, is_from_files=True)
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
-    await save_draft(control, replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1))
+    written = replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1)
+    await save_draft(control, replace(written, created=select_missing(bus.config.folder, draft.files)))
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
     # A start or a watcher that applies the file does not know who approved it.
     await control.record_action(replace(action, what="draft write", why=reason), f"{draft.id} {draft.title}")
@@ -89,7 +90,7 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     is_running = config.file_texts.get(draft.file) == draft.written
     if not is_running:
         await asyncio.to_thread(replace_text, config.folder / draft.file, draft.written, draft.base)
-        await asyncio.to_thread(remove_files, config.folder, draft.files)
+        await asyncio.to_thread(remove_files, config.folder, draft.created)
     elif draft.revision == draft.written_revision:  # a later edit stays
         await delete_draft(control, draft)
     return {"applied": is_running, "hash": config.hash, "waiting": []}

@@ -19,7 +19,8 @@ from esb.features.drafts.requests import DraftRequest
 class Draft(Struct, frozen=True, kw_only=True):
     """An edit has the `text` of its file with marks for the hidden values of `base`, the text that it began with. A
     submission has a `template`. `written` is the text that an apply has put in place of `base`, at
-    `written_revision`. `files` are new tables and tests, which are written with the text."""
+    `written_revision`. `files` are new tables and tests, which are written with the text; `created` are those
+    that the folder lacked before that apply."""
 
     id: str
     revision: int = 0
@@ -36,6 +37,7 @@ class Draft(Struct, frozen=True, kw_only=True):
     written: str = ""
     written_revision: int = 0
     files: dict[str, bytes] = {}
+    created: dict[str, bytes] = {}
 
     @property
     def title(self) -> str:
@@ -83,7 +85,7 @@ async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
 async def save_draft(control: ControlBus, draft: Draft) -> Draft:
     """Saves and returns the next revision. Raises DraftOutdated."""
     draft = replace(draft, revision=draft.revision + 1, at=control.current_time)
-    about = msgspec.json.encode(replace(draft, base="", text="", written="", files={}))
+    about = msgspec.json.encode(replace(draft, base="", text="", written="", files={}, created={}))
     row = queries.DraftRow(draft.id, "config", draft.revision, about)
     if not await control.access.commit(partial(queries.save_draft, draft=row, content=msgspec.json.encode(draft))):
         raise DraftOutdated("the draft has changed in the meantime; look at it again")

@@ -22,6 +22,11 @@ def find_taken(folder: Path, files: Mapping[str, bytes]) -> list[str]:
     return [name for name, content in files.items() if _exists(folder / name) and not _has(folder / name, content)]
 
 
+def select_missing(folder: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """The files that the folder lacks. Only these may be removed when a change is taken back."""
+    return {name: content for name, content in files.items() if not _exists(folder / name)}
+
+
 def _exists(path: Path) -> bool:
     return path.is_symlink() or path.exists()
 
@@ -38,7 +43,7 @@ def write_with_files(folder: Path, name: str, old: str, new: str, files: Mapping
     files are removed then."""
     if taken := find_taken(folder, files):
         raise DraftOutdated(f"{taken[0]} already exists with other content; nothing was overwritten")
-    missing = {file: content for file, content in files.items() if not _exists(folder / file)}
+    missing = select_missing(folder, files)
     try:
         for file, content in missing.items():
             _create(folder / file, content)

@@ -122,17 +122,28 @@ class Desk:
 
     async def prepare_change(self, request: SaveRequest) -> Change:
         """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""
-        texts, file, tables = await self._read_texts(), request["file"], request.get("tables", {})
+        texts, file = await self._read_texts(), request["file"]
         _check_work(request, texts)
-        present = {file: texts[file].on_disk, **({} if self._is_in_bus else self._read_tables(tables))}
-        for name, text in present.items():
-            if request["versions"].get(name) != version_of(text.encode()):
-                raise DraftOutdated(f"{name} has changed on disk, and is not overwritten; reload the page")
+        _check_version(request, file, texts[file].on_disk)
         route, text = await asyncio.to_thread(_merge, request, texts[file].shown)
-        tests = await self._run("keep", texts, request) if request.get("samples") else {}
-        named = "\n".join([text, *(item.shown for name, item in texts.items() if name != file)])
-        files = {f"{LOOKUPS_FOLDER}/{name}": rows.encode() for name, rows in tables.items() if name in named}
-        return Change(route, file, texts[file].on_disk, text, files | msgspec.convert(tests, dict[str, bytes]))
+        whole = (text, *(item.shown for name, item in texts.items() if name != file))
+        named = {name for one in whole for section in split_sections(one) for name in section.names}
+        tables = {name: rows for name, rows in request.get("tables", {}).items() if name in named}
+        if not self._is_in_bus:
+            self._check_tables(request, tables)
+        written = await self._run("keep", texts, request) if request.get("samples") else {}
+        tests = msgspec.convert(written, dict[str, bytes])
+        if self._is_in_bus and tests and text == texts[file].shown:
+            text = _name_tests(text, route, tests)
+        files = {f"{LOOKUPS_FOLDER}/{name}": rows.encode() for name, rows in tables.items()}
+        return Change(route, file, texts[file].on_disk, text, files | tests)
+
+    def _check_tables(self, request: SaveRequest, names: Iterable[str]) -> None:
+        """Only a table that was opened, and is unchanged since, may be replaced. Raises DraftOutdated."""
+        for name in (name for name in names if (self._file.parent / LOOKUPS_FOLDER / name).exists()):
+            if name not in request["versions"]:
+                raise DraftOutdated(f"{LOOKUPS_FOLDER}/{name} already exists; give the new table another name")
+            _check_version(request, name, self._read_tables([name]).get(name))
 
     async def _run(self, action: Action, texts: Mapping[str, FileText], request: Mapping[str, Any]) -> Any:
         _check_work(request, texts)
@@ -165,8 +176,27 @@ def _check_work(request: Mapping[str, Any], texts: Mapping[str, FileText]) -> No
         raise BadRequest(f"{name!r:.60} cannot be a table: its name has letters, digits, _ - . and ends with .csv")
 
 
+def _check_version(request: SaveRequest, name: str, text: str | None) -> None:
+    if text is None or request["versions"].get(name) != version_of(text.encode()):
+        raise DraftOutdated(f"{name} has changed on disk, and is not overwritten; reload the page")
+
+
+def _name_tests(text: str, route: str, files: Iterable[str]) -> str:
+    """The text with a comment that names its new tests. Tests are no part of a plan, so a draft that has nothing else
+    could be neither approved nor applied."""
+    comment = with_line_ends("".join(f"# Tested in {name}\n" for name in files if name.endswith(".toml")), text)
+    sections = split_sections(text)
+    at = next((at for at, item in enumerate(sections) if item.key == f"route.{route}"), len(sections) - 1)
+    return "".join(comment * (index == at) + item.text for index, item in enumerate(sections))
+
+
 def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
-    """The name of the route, and the whole text. Raises ConfigError when the excerpt is not TOML."""
+    """The name of the route, and the whole text. Raises ConfigError when the excerpt is not TOML, and BadRequest when
+    it has a section that the file has outside of it, which the next save would replace."""
     syntax.parse(excerpt := request["text"], "the text")
+    outside = {item.key for item in split_sections(text) if item.key}.difference(request["sections"])
+    for key in (item.key for item in split_sections(excerpt) if item.key in outside):
+        header = f"[[{key}]]" if f"[[{key}]]" in text else f"[{key}]"
+        raise BadRequest(f"{request['file']} already has {header}, which is not shown here; edit it in the file")
     route = choose_route(request["route"], excerpt)
     return route, merge_excerpt(text, request["sections"], with_line_ends(excerpt, text))

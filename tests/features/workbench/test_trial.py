@@ -208,6 +208,11 @@ async def test_a_result_that_no_file_can_match_is_not_kept(field: str, reason: s
     assert reason in (await run("keep", TEXT.replace("item.Article", field)))["refusal"]
 
 
+@pytest.mark.parametrize("field", ["today", "string(now).substring(0, 4)"])
+async def test_a_result_that_changes_with_the_day_is_not_kept(field: str) -> None:
+    assert "differs each time" in (await run("keep", TEXT.replace("item.Article", field)))["refusal"]
+
+
 def test_each_function_has_a_line_of_help() -> None:
     names = {item["name"].rpartition(".")[2] for item in list_functions()}
     wanted = {name.rpartition(".")[2] for name in SHIPPED_FUNCTIONS if name[0].isalpha()} | {"date", "filter", "lookup"}

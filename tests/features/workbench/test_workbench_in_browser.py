@@ -142,3 +142,24 @@ async def test_a_map_is_built_by_clicks_and_keys_on_a_dead_letter_and_applied(br
         await tab.get_by_role("link", name="invoices").click()
         await expect(tab.locator("#verdict")).to_have_text("2 differences")
         await expect(tab.locator("#save-state")).to_have_text("routes.toml")
+
+
+async def test_the_order_of_lines_is_a_change_in_the_editor_and_on_disk(browser: Browser, tmp_path: Path) -> None:
+    file, lines = tmp_path / "routes.toml", ("a = '1'\n", "b = '2'\n")
+    first, swapped = "".join(lines), "".join(reversed(lines))
+    file.write_text(CONFIG + first)
+    async with serve_folder(file, "invoices") as links, open_tab(browser, links.page_url) as tab:
+        text = tab.get_by_label("Text of the map")
+
+        async def edit_and_reload(old: str, new: str) -> None:
+            await settle(tab)
+            await text.fill(edited := (await text.input_value()).replace(old, new))
+            await settle(tab)
+            await tab.reload()
+            await expect(text).to_have_value(edited)
+
+        await tab.goto(links.issue("me"))
+        await edit_and_reload(first, swapped)
+        file.write_text(CONFIG + swapped)
+        await edit_and_reload(swapped, f"{first}c = '3'\n")
+        await expect(tab.locator("#message")).to_contain_text("has changed on disk in these sections")

@@ -139,15 +139,38 @@ class TestInOneProcess:
         assert bus.harness.targets["books"].bodies == [(tmp_path / "tests/invoices-invoice.books.json").read_bytes()]
         assert b"Liter" in bus.harness.targets["books"].bodies[0]
 
-    async def test_a_failed_apply_removes_the_new_files(
-        self, bus: PageBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    async def test_a_test_for_an_unchanged_route_has_a_plan_and_is_written(self, bus: PageBus, tmp_path: Path) -> None:
+        opened, before = await call(bus, "open", {"route": "invoices"}), (tmp_path / "routes.toml").read_text()
+        saved = await call(bus, "save", edited(opened, samples=[sample()], versions=opened["versions"]))
+        assert (await apply(bus, saved))["applied"]
+        assert (tmp_path / "tests/invoices-invoice.xml").read_text() == INVOICE
+        header = "[route.invoices]"
+        assert (tmp_path / "routes.toml").read_text() == before.replace(
+            header, f"# Tested in tests/invoices-invoice.toml\n{header}"
+        )
+
+    @pytest.mark.parametrize("field", ["x = 'var.password'", 'City = "***1"'])
+    async def test_a_result_with_a_hidden_value_says_so_and_is_no_wanted_result(self, bus: PageBus, field: str) -> None:
+        opened = await call(bus, "open", {"route": "invoices"})
+        assert (await call(bus, "try", edited(opened, samples=[sample()])))["notes"] == []
+        request = edited(opened, ARTICLE, field, samples=[sample()])
+        assert "hidden value" in str((await call(bus, "try", request))["notes"])
+        request["versions"] = opened["versions"]
+        assert "add the wanted result" in (await call(bus, "save", request, status=400))["title"]
+
+    @pytest.mark.parametrize("was_there", [False, True])
+    async def test_a_failed_apply_removes_only_the_new_files(
+        self, bus: PageBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, was_there: bool
     ) -> None:
         async def fail(*arguments: Any) -> None:
             raise Busy("not now")
 
         monkeypatch.setattr(applying, "apply_plan", fail)
-        await apply(bus, saved := await save(bus), 503)
-        assert not any((tmp_path / name).exists() for name in saved["files"][1:])
+        saved = await save(bus)
+        if was_there:
+            (tmp_path / "lookups/units.csv").write_text(TABLES["units.csv"])
+        await apply(bus, saved, 503)
+        assert [name for name in saved["files"][1:] if (tmp_path / name).exists()] == ["lookups/units.csv"] * was_there
 
     async def test_no_draft_overwrites_a_file_or_names_one_elsewhere(self, bus: PageBus, tmp_path: Path) -> None:
         await save(bus, 400, tables={"../units.csv": "a\n"})

@@ -7,6 +7,7 @@ import re
 import signal
 import subprocess
 import sys
+import tomllib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -15,8 +16,9 @@ from typing import Any
 import aiohttp
 import msgspec
 import pytest
-from support.workbench import CONFIG, UNITS, edited
+from support.workbench import BOOKING, CONFIG, UNITS, edited, sample
 
+from esb.features.drafts.editing import MAX_TEXT_CHARS
 from esb.features.workbench.folder_site import serve_folder
 from esb.features.workbench.process import TrialProcess
 from esb.features.workbench.trial.__main__ import JobRunner
@@ -85,6 +87,56 @@ async def test_nothing_is_written_after_a_change_on_disk_or_for_a_text_with_erro
         fields = edited(opened, *change, versions=opened["versions"], tables={"units.csv": "code,unit\na,b\n"})
         assert ("has changed on disk" if changed else "E206") in str(await call("save", fields, 409))
     assert {name: (tmp_path / name).read_text() for name in files} == files
+
+
+@pytest.mark.parametrize("rows", [b"a,b\n", b"a,b\n" * MAX_TEXT_CHARS, "ä,b\n".encode("cp1252")], ids=len)
+async def test_a_new_lookup_does_not_replace_a_table_of_its_name(tmp_path: Path, rows: bytes) -> None:
+    file, table = tmp_path / "routes.toml", tmp_path / "lookups/units.csv"
+    file.write_text(CONFIG)
+    table.parent.mkdir()
+    table.write_bytes(rows)
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        fields = edited(opened, versions=opened["versions"], tables={"units.csv": "code,unit\n"})
+        refusal = await call("save", {**fields, "text": fields["text"] + UNITS}, 409)
+    assert "lookups/units.csv already exists" in refusal["title"]
+    assert (file.read_text(), table.read_bytes()) == (CONFIG, rows)
+
+
+async def test_a_test_in_the_editor_does_not_replace_the_tests_of_the_file(tmp_path: Path) -> None:
+    test = '\n[[test]]\nname = "{}"\nroute = "other"\ngiven = {{ text = "a" }}\nexpect = {{ state = "done" }}\n'
+    (file := tmp_path / "routes.toml").write_text(CONFIG + test.format("old"))
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        opened["text"] += test.format("new")
+        refusal = await call("save", edited(opened, versions=opened["versions"]), 400)
+    assert "routes.toml already has [[test]]" in refusal["title"]
+    assert file.read_text() == CONFIG + test.format("old")
+
+
+async def test_a_text_that_looks_like_a_mark_is_tried_as_it_is(tmp_path: Path) -> None:
+    (tmp_path / "routes.toml").write_text(CONFIG)
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        tried = await call("try", edited(opened, "item.Article", '"***1234"', samples=[sample()]))
+    assert (tried["faults"], tried["notes"]) == ([], [])
+    assert '"article": "***1234"' in tried["outputs"][0]["text"]
+
+
+async def test_a_suggestion_leaves_the_maps_of_other_routes_and_all_tables(tmp_path: Path) -> None:
+    shared = CONFIG.replace('"other" }', '"other" }\ndo = [{ read = "xml" }, { map = "invoice" }, { write = "json" }]')
+    (tmp_path / "routes.toml").write_text(shared)
+    (tmp_path / "lookups").mkdir()
+    async with open_folder(tmp_path) as call:
+        request = edited(await call("open", {"route": "invoices"}), samples=[sample(wanted=BOOKING)])
+        first = {offer["file"] for offer in (await call("suggest", request))["offers"].values()}
+        for name in first:
+            (tmp_path / "lookups" / name).write_text("a\n")
+        suggested = await call("suggest", request)
+    values, old = tomllib.loads(suggested["text"]), tomllib.loads(shared)["map"]
+    assert {name: values["map"].get(name) for name in old} == old
+    assert "day" in values["map"][values["route"]["invoices"]["do"][1]["map"]]
+    assert first and first.isdisjoint(offer["file"] for offer in suggested["offers"].values())
 
 
 async def test_only_the_browser_of_the_link_is_served(tmp_path: Path) -> None:

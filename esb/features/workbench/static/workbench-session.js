@@ -6,9 +6,17 @@ function randomId() {
   return crypto.getRandomValues(new Uint32Array(4)).join("-");
 }
 
+// The lines of a text with its sections in one order, since the server may give them in another. Within a section the
+// order stays: it is that of cases, steps and columns. A comment goes with the line below it.
+function sortSections(text) {
+  let key = "";
+  const lines = text.match(/(?:^[ \t]*#.*\n+)*^.*\S.*/gm) ?? [];
+  const keyed = lines.map((line) => [key = line.match(/^\s*\[+\s*([\w-]+(?:\.[\w-]+)?)[^=\n]*$/m)?.[1] ?? key, line.trim().replace(/\s*\n\s*/g, "\n")]);
+  return keyed.sort(([one], [other]) => (one > other) - (one < other)).map(([, line]) => line).join("\n");
+}
+
 function sameLines(one, other) {
-  const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean).sort().join("\n");
-  return lines(one) === lines(other);
+  return sortSections(one) === sortSections(other);
 }
 
 // The text of a document; null when it is not UTF-8.

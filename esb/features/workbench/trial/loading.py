@@ -17,7 +17,7 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.toml import syntax
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.guard import guard_draft
-from esb.features.workbench.excerpt import keep_sections, select_needed, split_sections
+from esb.features.workbench.excerpt import EDITED_KINDS, keep_sections, select_needed, split_sections
 from esb.features.workbench.requests import Fault
 from esb.features.workbench.trial.job import Job
 from esb.plugin.registry import Registry
@@ -30,15 +30,18 @@ _HEADER: Final = re.compile(r"\s*\[\[?\s*([\w-]+)[^=]*$")
 _DEFINES_NAMES: Final = re.compile(r"""\beach\s*=|^\s*["']let\s|^\s*\[""")
 _STATEMENT: Final = re.compile(r"\s*[^#\s]")
 _MARK: Final = re.compile(r"""(["'](?:body|header|local)\b[^=\n]{0,200}=\s*)?"\*\*\*\d+["]""")
+_HIDDEN_KEY: Final = re.compile(r"""([\w-]+)["']?\s*=[\s\[]*"\*\*\*\d""")
 
 
 class LoadedWork(Struct, frozen=True):
-    """`config` is None when errors outside the maps remain. The excerpt begins behind line `offset` of `path`."""
+    """`config` is None when errors outside the maps remain. The excerpt begins behind line `offset` of `path`. With
+    `lacks_values` the result may have `***` where the bus would have a hidden value."""
 
     config: Config | None
     faults: list[Fault]
     path: Path
     offset: int
+    lacks_values: bool
 
     def describe(self, problem: Problem) -> Fault:
         """A problem with its line in the excerpt or in a table."""
@@ -78,13 +81,25 @@ def _fill_marks(text: str) -> str:
     return "".join(_MARK.sub(partial(fill, item.kind), item.text) for item in sections) or text
 
 
+def _uses_marks(texts: Iterable[str]) -> bool:
+    """Whether a section that makes a body has a hidden value, or names a hidden variable."""
+    sections = [item for text in texts for item in split_sections(text)]
+    code = "".join(item.text for item in sections if item.kind in EDITED_KINDS)
+    names = (name for item in sections if item.kind == "var" for name in _HIDDEN_KEY.findall(item.text))
+    return _MARK.search(code) is not None or any(re.search(rf"\bvar\b\S*?\b{name}\b", code) for name in names)
+
+
 class _ExcerptLoader:
     def __init__(self, job: Job, registry: Registry, keys: Iterable[str]) -> None:
         self._job, self._registry, self._main = job, registry, Path(job.main_file)
         needed, name = frozenset(keys), job.work.file
-        self._on_disk = {file: _fill_marks(keep_sections(text, needed)) for file, text in job.texts.items()}
-        self._above = _fill_marks(keep_sections(job.texts[name], needed.difference(job.work.sections))) + "\n"
-        self._lines = _fill_marks(job.work.text).split("\n")
+        on_disk = {file: keep_sections(text, needed) for file, text in job.texts.items()}
+        above = keep_sections(job.texts[name], needed.difference(job.work.sections))
+        self._lacks_values = job.is_guarded and _uses_marks([*{**on_disk, name: above}.values(), job.work.text])
+        fill = _fill_marks if job.is_guarded else str  # only a bus hides values
+        self._on_disk = {file: fill(text) for file, text in on_disk.items()}
+        self._above = fill(above) + "\n"
+        self._lines = fill(job.work.text).split("\n")
         self._path = self._main.parent / name
         self._offset = self._above.count("\n")
 
@@ -109,7 +124,7 @@ class _ExcerptLoader:
         return self._finish(None, problems)
 
     def _finish(self, config: Config | None, problems: Sequence[Problem]) -> LoadedWork:
-        loaded = LoadedWork(config, [], self._path, self._offset)
+        loaded = LoadedWork(config, [], self._path, self._offset, self._lacks_values)
         loaded.faults.extend(map(loaded.describe, dict.fromkeys(problems)))
         return loaded
 

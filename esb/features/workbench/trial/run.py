@@ -38,6 +38,7 @@ from esb.plugin.watchdog import Watchdog
 
 MAX_FAULTS: Final = 100
 _STAND_IN_NOTE: Final = "The workbench has no secrets: tokens and signatures differ from the real ones."
+_HIDDEN_NOTE: Final = "The text uses a hidden value. The workbench has *** in its place, and the bus the real one."
 
 
 class Delivered(Struct, frozen=True):
@@ -79,9 +80,9 @@ class Trial:
         self.services = services
         self.replanner = replanner
 
-    def plan(self, sample: Sample, listener: PlanListener | None = None) -> ReplanResult:
+    def plan(self, sample: Sample, listener: PlanListener | None = None, *, ago_s: float = 0) -> ReplanResult:
         headers = {name.lower(): value for name, value in sample.headers.items()}
-        row = example_message(self.route, sample.content, headers, self.services.clock.now(), sample.name)
+        row = example_message(self.route, sample.content, headers, self.services.clock.now() - ago_s, sample.name)
         with previewing():
             return self.replanner.plan(row, listener)
 
@@ -165,6 +166,8 @@ class _TrialView:
             notes.append(f"No target gets this sample: {outcome_text(self._result)}")
         if self._trial.services.secrets.known_values():
             notes.append(_STAND_IN_NOTE)
+        if self._loaded.lacks_values:
+            notes.append(_HIDDEN_NOTE)
         if not outputs and self._recorder.last is not None and self._recorder.inputs:
             outputs = [self._describe_unwritten(*self._recorder.last)]
         return {"faults": self._faults, "inputs": self._describe_inputs(), "outputs": outputs, "notes": notes}

@@ -26,6 +26,8 @@ from esb.plugin.registry import Registry
 TESTS_FOLDER: Final = "tests"
 MAX_OFFERED_TESTS: Final = 10
 MAX_OFFERED_BYTES: Final = 500_000
+_OTHER_TIME_S: Final = 400 * 86_400 + 3_661
+"""A test runs at another time. This distance changes the year, the month, the day and the time of day."""
 _ENDING: Final = re.compile(r"\.(?!toml$|py)[a-z0-9]{1,8}")
 
 
@@ -37,7 +39,7 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
     files: dict[str, bytes] = {}
     async with open_trial(loaded.config, choose_route(job.work.route, job.work.text), registry) as trial:
         for sample in job.work.samples:
-            wanted, counts = _read_expectation(trial, sample)
+            wanted, counts = _read_expectation(trial, sample, loaded.lacks_values)
             stem = re.sub(r"[^a-z0-9]+", "-", PurePath(sample.name).stem.lower()).strip("-")[:40] or "sample"
             for number in count(1):
                 name = f"{trial.route}-{stem}" + (f"-{number}" if number > 1 else "")
@@ -48,17 +50,21 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
     return files
 
 
-def _read_expectation(trial: Trial, sample: Sample) -> tuple[dict[str, tuple[str, bytes]], dict[str, int]]:
+def _read_expectation(
+    trial: Trial, sample: Sample, lacks_values: bool
+) -> tuple[dict[str, tuple[str, bytes]], dict[str, int]]:
     """For each target the ending and the content of its wanted file, and the number of its deliveries. Without a wanted
     result the present one counts."""
-    results, again = (trial.list_delivered(trial.plan(sample)) for _ in range(2))
+    results = trial.list_delivered(trial.plan(sample))
     if not results or trial.services.errors:
         raise BadRequest(f"{sample.name} has errors or reaches no target, so it cannot be a test")
+    again = trial.list_delivered(trial.plan(sample, ago_s=_OTHER_TIME_S))
+    trial.services.errors.clear()
     given, files = find_wanted(sample, list(results)), {}
     for target, result in results.items():
-        if target not in given and trial.services.secrets.known_values():
+        if target not in given and (lacks_values or trial.services.secrets.known_values()):
             raise BadRequest(f"the result for {target} depends on a secret; add the wanted result first")
-        if result.body != again[target].body:
+        if target not in again or result.body != again[target].body:
             raise BadRequest(f"the result for {target} differs each time, as with now or message.id; no file can match")
         files[target] = (f".{result.format.name or 'txt'}", given[target].content if target in given else result.body)
     counts = {target: result.count for target, result in results.items()}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any, Final
 
 from esb.admin.request_parsing import BadRequest
 from esb.config.locations import read_format_and_zone
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.toml import syntax
 from esb.config.toml.positions import Positions
 from esb.config.toml.writer import format_value
@@ -34,6 +36,7 @@ to = ["{target}"]
 file = "out/{route}"
 name = "{{message.id}}.{ending}"
 """
+_MAP_USE: Final = re.compile(r"""\bmap\s*=\s*["']([\w-]+)["']""")
 _SUGGESTED_STEPS: Final = frozenset({"read", "map", "write"})
 
 
@@ -80,7 +83,8 @@ def _free_name(kind: str, wish: str, keys: set[str]) -> str:
 
 
 async def suggest_text(job: Job, registry: Registry) -> Suggested:
-    """The text with suggested maps in place of those in the route's steps. Raises BadRequest and UnusableSample."""
+    """The text with suggested maps in place of those in the route's steps. A map that is also used elsewhere stays.
+    Raises BadRequest and UnusableSample."""
     pairs = [(_to_sample(item), _to_sample(wanted)) for item in job.work.samples for wanted in item.wanted.values()]
     if not pairs:
         raise BadRequest("a suggestion needs a sample and its wanted result")
@@ -89,10 +93,13 @@ async def suggest_text(job: Job, registry: Registry) -> Suggested:
     steps = _read_steps(sections, route, [target for item in job.work.samples for target in item.wanted])
     names = [str(step["map"]) for step in steps if "map" in step]
     old = follow_names((item for item in sections if item.kind in ("map", "lookup")), names)
-    removed = {item.key for item in old if item.kind == "map" or item.key not in job.work.sections}
-    remaining = [item for item in sections if item.key not in removed]
     others = [item for item in _list_sections(job) if item.key not in job.work.sections]
+    removed = {item.key for item in old if item.kind == "map" or item.key not in job.work.sections}
+    users = (item for item in (*others, *sections) if item.key not in (*removed, f"route.{route}"))
+    shared = follow_names(old, (name for item in users for name in _MAP_USE.findall(item.text)))
+    remaining = [item for item in sections if item.key not in removed or item in shared]
     taken = {item.name for item in (*others, *remaining) if item.kind in ("map", "lookup")}
+    taken |= {path.stem for path in Path(job.main_file).parent.glob(f"{LOOKUPS_FOLDER}/*")}
     suggestion = await asyncio.to_thread(
         suggest_maps, names[0] if names else route, pairs, registry, time_zone=_find_zone(job), taken=taken
     )
