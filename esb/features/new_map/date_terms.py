@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from functools import cache, lru_cache, partial
-from itertools import product
+from itertools import pairwise, product
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -31,13 +31,14 @@ _DAYS: Final = (
 )  # fmt: skip
 _TIMES: Final = ("%H:%M:%S", "%H:%M", "%H%M%S", "%H%M", "%H:%M:%S.%3f", "%H:%M:%S.%f", "%I:%M %p", "%I:%M:%S %p")
 _OFFSETS: Final = ("", "Z", "%:z", "%z", " %z", " UTC", " GMT")
-_PARTS: Final = ("%Y-%m", "%m/%Y", "%m.%Y", "%Y%m", "%Y/%m", "%B %Y", "%G-W%V", "%Y", *_TIMES)
+_PARTS: Final = ("%Y-%m", "%m/%Y", "%m.%Y", "%Y%m", "%Y/%m", "%B %Y", "%G-W%V", "%Y", *_TIMES, "%d%m")
 _OTHER_ZONES: Final = ("America/New_York", "America/Chicago", "America/Los_Angeles", "Europe/London", "Europe/Berlin")
 _DATE_LIKE: Final = re.compile(r"(?=(.*\d){3})[\w ,./:+-]{4,45}")
 _ISO: Final = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?)?")
 _OFFSET: Final = re.compile(r"(?:(?<=\d{4})|(?<=:\d\d)|(?<=\.\d{3})) ?([+-]\d\d:?\d\d|Z)$")
 _EPOCH: Final = re.compile(r"[12]\d{9}(\d{3})?")
 _CLOCK: Final = re.compile(r"\d\d:?\d\d(:?\d\d)?")
+_SIX_DIGITS: Final = re.compile(r"[0-2]\d[0-5]\d[0-5]\d")
 _YEARS: Final = range(1890, 2200)
 _MAX_SHIFT_DAYS: Final = 120
 
@@ -106,7 +107,10 @@ class DateTerms:
                 yield copy.then(template, partial(_from_epoch, unit=unit, zone=self._zone), cost=0.5)
         copy = copy if all(isinstance(value, str) for value in values) else copy.then("string({})", text_of)
         for at, form in enumerate(_without_same_meaning(find_formats(values))):
-            yield self._parse(copy, form, cost=at / 100)
+            reading = self._parse(copy, form, cost=at / 100)
+            if self._scope.source.format == "hl7" and form[0].startswith("%Y%m%d%H"):  # senders vary the precision
+                reading = replace(reading, expression=compose("hl7Time({})", column.expression))
+            yield reading
             if parse_format(form[0]).has_time and not re.search(r"z|Z|UTC|GMT", form[0]):
                 yield self._parse(copy, form, "UTC", cost=1.5)
 
@@ -127,7 +131,12 @@ class DateTerms:
             if (values := probe(column)) and all(_is_clock(value, column) for value in values)
         ]
         days = dict.fromkeys(term.sources[0] for term in readings)
-        for day, clock in product(list(days)[:10], clocks[:10]):
+        neighbours = [
+            (day, clock)
+            for day, clock in pairwise(self._scope.columns)
+            if day in days and all(_SIX_DIGITS.fullmatch(text_of(value)) for value in probe(clock) or [""])
+        ]
+        for day, clock in dict.fromkeys([*product(list(days)[:10], clocks[:10]), *neighbours[:40]]):
             joined = Term(
                 expression=compose('{} + " " + {}', day.expression, clock.expression), sources=(day, clock),
                 compute=lambda one, other: f"{one} {other}", keeps_missing=False,

@@ -16,7 +16,7 @@ from esb.features.new_map import text_terms as texts
 from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms
 from esb.features.new_map.expression import compose, literal, spell
-from esb.features.new_map.names import OFTEN_MISSING, is_line_name
+from esb.features.new_map.names import OFTEN_MISSING, is_further_line, is_line_name
 from esb.features.new_map.outline import Gap, Rule
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit, with_default
@@ -65,7 +65,7 @@ class FieldChooser:
         best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
         if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
             best = with_default(best, ABSENT)
-        return Rule(best.expression, doubt, is_optional=best.is_guarded)
+        return Rule(best.expression, doubt)
 
     def _find_related(self, wanted: Wanted) -> list[Column]:
         """The columns that share a word or the digits with a wanted value, or are a part of one."""
@@ -162,9 +162,20 @@ class FieldChooser:
             return term.keeps_missing and not term.takes_blanks
         names = term.sources[0].name.own | wanted.name.own
         is_field = len(term.sources) == 1 and not term.sources[0].is_derived and term.keeps_missing
-        if self._scope.source.format == "hl7":  # an empty field is absent there
-            return is_field and names.isdisjoint(("id", "qualifier")) and term.sources[0].keys[0] != "MSH"
-        return is_field and not (term.is_copy and self._scope.source.has_rows) and not names.isdisjoint(OFTEN_MISSING)
+        keys, source = term.sources[0].keys, self._scope.source
+        if not is_field or (term.is_copy and source.has_rows):
+            return False
+        if source.format == "hl7":  # an empty field is absent there. The identifiers of a segment are its first fields
+            is_early = int(next((key for key in keys if key.isdigit()), 0)) <= 4
+            return keys[0] != "MSH" and not (is_early and names & {"id", "qualifier"})
+        if wanted.side.has_rows and "id" not in names and self._is_beside_null(term.sources[0]):
+            return True
+        return not names.isdisjoint(OFTEN_MISSING) or any(map(is_further_line, keys[-1:]))
+
+    def _is_beside_null(self, column: Column) -> bool:
+        """Whether the field is in an object beside a field with null. That object can be null too."""
+        beside = (other for other in self._scope.columns if other.keys[:-1] == column.keys[:-2])
+        return any(other.values[case] is None for other in beside for case in self._scope.probes)
 
     def _choose_constant(self, wanted: Wanted) -> Rule | Gap:
         value, source = wanted.distinct[0], self._scope.source.name
@@ -178,7 +189,7 @@ class FieldChooser:
             otherwise = literal(None if other is ABSENT else other)
             rule = compose("has({}) ? {} : {}", column.expression, literal(value), otherwise)
             rule = compose("optional({})", rule) if other is ABSENT else rule
-            return Rule(rule, f"{show(value)} is taken for a constant beside {column.text}", is_optional=True)
+            return Rule(rule, f"{show(value)} is taken for a constant beside {column.text}")
         reason = f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}"
         return Gap(self._describe_near_miss(wanted) or reason, codes)
 
@@ -265,6 +276,8 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
     if other.doubt and not best.any_doubt and other.total_cost > best.total_cost:
         return False
     own, its = best.sources[0], other.sources[0]
+    if its.doubt and not best.any_doubt and its.keys == own.keys and not its.is_derived:  # the same item by position
+        return False
     if its.is_derived and not its.keys and its.name.has("position") and other.total_cost < 2:
         return own.name.own != wanted.name.own or wanted.name.has("id") or len(wanted.distinct) == 1
     if its.is_derived and len(best.sources) == 1 and _gives_the_same(its, own, wanted):

@@ -47,6 +47,8 @@ class Levels:
         self._lists = lists
         self._source = source
         self._paths = [inner.keys[len(outer.keys) :] for outer, inner in pairwise(lists)]
+        self._sparse: set[int] = set()
+        """The levels whose list an item of the samples lacks."""
         self.keys: Final = [found.keys for found in lists]
         self.names: Final[list[str]] = []
         for keys in self.keys:
@@ -60,6 +62,8 @@ class Levels:
         for at, item in enumerate(items):
             if path:
                 inner = _items_at(item, path, self._source)
+                if not inner:
+                    self._sparse.add(len(own) + 1)
                 yield from self._expand(inner, {**own, name: _without(item, path)}, {**whole, name: item})
             else:
                 flat = FlatItem({**own, name: item})
@@ -73,6 +77,8 @@ class Levels:
         for level in reversed(range(len(self._lists))):
             steps = self._lists[level].ref.steps[len(self._lists[level - 1].ref.steps) :]
             inner = self.names[level - 1] + "".join(step for step in steps if step != "[*]")
+            inner += "[*]" * (self._source.format == "xml" and level == len(self._paths))  # it may be one element
+            inner = f"default({inner}, [])" if self._source.format == "json" and level in self._sparse else inner
             loop = "{}.transformList(i, {}, {})" if has_index else "{}.map({}, {})"
             template = loop if level == len(self._paths) else "{}.map({}, {}).flatten()"
             expression = compose(template, inner if level else self._lists[0].ref, self.names[level], expression)

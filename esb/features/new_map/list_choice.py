@@ -349,9 +349,11 @@ def _same_groups(one: Arrangement, other: Arrangement) -> bool:
 
 
 def _through_lines(found: SourceList, scope: Scope) -> Ref:
-    """The path of a list. A single element in a single line is read from all lines."""
+    """The path of a list. A single element in a single line is read from all lines, and so is a single value."""
     ref, keys = found.ref, found.keys
     is_inner = found.is_single and scope.source.format == "xml" and len(ref.steps) > 1 and len(keys) > 2
-    if is_inner and is_line_name(keys[-2]) and singular(keys[-2]) == keys[-2] and ref.steps[-2].startswith("."):
+    is_value = is_inner and not any(isinstance(item, dict) for item in found.items[0])
+    may_repeat = is_inner and (is_value or is_line_name(keys[-2]))
+    if may_repeat and singular(keys[-2]) == keys[-2] and ref.steps[-2].startswith("."):
         return replace(ref, steps=(*ref.steps[:-1], "[*]", ref.steps[-1], "[*]"))
     return ref

@@ -76,16 +76,16 @@ class MapWriter:
         """Writes all maps, and returns the steps that use them."""
         name, names = self._new_name(self._name), Names(None)
         if isinstance(root, Listed) and len(root.items) == 1 and self._form in ("csv", "xlsx"):
-            root = _with_doubt(root.items[0], root.doubt)
+            root = with_doubt(root.items[0], root.doubt)
         if isinstance(root, Each) and isinstance(root.item, Fields):
             step = {"map": name, "each": names.write(root.items)} | _by_option(root, Names(names))
             names.name_repeated(_list_refs(root.item))
-            self._write_map(name, _with_doubt(root.item, root.doubt), ("[]",), Names(names, root.name), names)
+            self._write_map(name, with_doubt(root.item, root.doubt), ("[]",), Names(names, root.name), names)
             return [step]
         if isinstance(root, Fields):
             self._write_map(name, root, (), names)
             return [{"map": name}]
-        root = Listed([_with_doubt(item, root.doubt) for item in root.items]) if isinstance(root, Listed) else root
+        root = Listed([with_doubt(item, root.doubt) for item in root.items]) if isinstance(root, Listed) else root
         self._write_map(name, Fields({"result": root}), None, names)
         return [{"map": name}, {"set": {"body": "default(body.result, [])"}}]
 
@@ -275,12 +275,12 @@ def _is_gap(node: Node) -> bool:
     return isinstance(node, Gap)
 
 
-def _with_doubt(node: Node, doubt: str) -> Node:
+def with_doubt(node: Node, doubt: str) -> Node:
     """A list at the top has no path, so its fields take its doubt."""
     if not doubt or isinstance(node, Gap):
         return node
     if isinstance(node, Fields):
-        return Fields({key: _with_doubt(child, doubt) for key, child in node.fields.items()})
+        return Fields({key: with_doubt(child, doubt) for key, child in node.fields.items()})
     return replace(node, doubt=node.doubt or doubt)
 
 

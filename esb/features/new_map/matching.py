@@ -117,7 +117,8 @@ class _Matcher:
             return None
         if found.is_single:
             return found if is_named and is_line_name(found.keys[-1]) else None
-        is_head = self._source.has_rows or self._source.format == "hl7"
+        is_record = is_xml and len(path) == 2 and keys_of([one.get(path[0]) for one in self._wanted.trees]) == [path[1]]
+        is_head = (self._source.has_rows and not is_record) or self._source.format == "hl7"
         return found if is_named or (not is_head and not self._is_selected(scope, found)) else None
 
     def _is_selected(self, scope: Scope, found: Arrangement) -> bool:

@@ -102,6 +102,8 @@ def _wish_for(ref: Ref) -> str:
     name = next((step for step in reversed(ref.steps) if step.startswith((".", '["'))), "record").strip('.["]')
     if selected := _SELECTOR.fullmatch(ref.steps[-1]):
         field, value = selected.groups()
+        if field == "segment":
+            return name
         name = field if re.search(r"\d", name) and field.isalpha() else singular(name)
         return f"{name} {value}" if re.search("[A-Za-z]", value) else name + value
     if ref.steps[-1] == "[0]":

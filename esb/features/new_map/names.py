@@ -95,7 +95,7 @@ class Name:
         return own + (near + len(self.all & other.all) / max(1, len(self.all | other.all))) / 2
 
     def resembles(self, other: Name) -> bool:
-        """Whether the own name of one is near the end of the other."""
+        """Whether the last name of one path is near the end of the other."""
         return bool(self.own & other.near or self.near & other.own)
 
     def has(self, *words: str) -> bool:
@@ -114,6 +114,11 @@ def is_line_name(name: str) -> bool:
     """Whether a name is usual for the lines of a document: `OrderLine`, `Pos`."""
     words = _WORD.findall(local_name(name))
     return bool(words) and _meaning_of(words[-1].lower()) in ("line", "position")
+
+
+def is_further_line(name: str) -> bool:
+    """Whether a name is that of a further line of an address: `address2`, `NAME3`."""
+    return re.search(r"(?i)(name|address|street|stras|line)_?[2-4]$", name) is not None
 
 
 @lru_cache(5000)

@@ -137,7 +137,7 @@ def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: 
         if is_position and wanted.name.has("position", "line", "id"):
             yield from shape.write(whole.then("{} * 10", lambda number: number * 10))
     for number in readings:
-        yield from shape.write(number, is_exact=not wanted.has_fixed_places(scope.source))
+        yield from shape.write(number, is_exact=not wanted.has_fixed_places(scope.source, column))
     for number, scale, sign in product(() if column.is_derived else readings, _SCALES, "*/"):
         if not shape.is_near(number, partial(_apply, sign, Decimal(scale))):
             continue

@@ -29,7 +29,6 @@ class Rule(Struct, frozen=True):
     doubt: str = ""
     constant: Any = ABSENT
     codes: Sequence[CodeSource] = ()
-    is_optional: bool = False
 
 
 class Gap(Struct, frozen=True):

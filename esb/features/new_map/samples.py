@@ -148,7 +148,7 @@ def _find_options(samples: Sequence[Sample], is_wanted: bool) -> dict[str, Any]:
             return {"groups": True} if has_orders else {}
         case "xml" if is_wanted:
             namespaces = _find_namespaces(samples)
-            return {"prefixes": True, "namespaces": namespaces} if namespaces else {}
+            return {"prefixes": True, "namespaces": namespaces} if namespaces else {"prefixes": True}
     return {}
 
 
@@ -180,11 +180,12 @@ def _find_namespaces(samples: Sequence[Sample]) -> dict[str, str]:
     return {prefix: uri for uri, prefix in prefixes.items()}
 
 
-def make_read_step(source: Side) -> dict[str, Any]:
-    """The step that reads documents like the samples."""
+def make_read_step(source: Side, *, is_one_row: bool = False) -> dict[str, Any]:
+    """The step that reads documents like the samples. With `is_one_row` it refuses a CSV file with more rows."""
     is_unclear = source.decimal_mark == "," or (source.decimal_mark and "delimiter" in source.options)
     mark = {"decimal": source.decimal_mark} if source.format == "csv" and is_unclear else {}
-    return {"read": source.format, **source.options, **mark}
+    count = {"count": "1"} if is_one_row and source.format == "csv" else {}
+    return {"read": source.format, **source.options, **mark, **count}
 
 
 def make_write_step(wanted: Side, first: Sample, *, needs_columns: bool, may_be_null: bool) -> dict[str, Any]:
@@ -196,14 +197,21 @@ def make_write_step(wanted: Side, first: Sample, *, needs_columns: bool, may_be_
         if re.search(rb":nil\s*=", first.content):
             step["nulls"] = "nil"
         elif may_be_null:
-            step["nulls"] = "empty"
+            step["nulls"] = "empty" if _has_empty_text(list(wanted.trees)) else "omit"
     if wanted.format == "csv":
         step |= wanted.options
+        step |= {"encoding": "utf-8-sig"} if first.content.startswith(codecs.BOM_UTF8) else {}
         step |= {"decimal": ","} if wanted.decimal_mark == "," else {}
         step |= {"newline": "\n"} if b"\r" not in first.content else {}
     if wanted.has_rows:
         step |= {key: value for key, value in _column_options(wanted, needs_columns) if value}
     return step
+
+
+def _has_empty_text(tree: Any) -> bool:
+    if isinstance(tree, (dict, list)):
+        return any(map(_has_empty_text, tree.values() if isinstance(tree, dict) else tree))
+    return not has_value(tree)
 
 
 def _column_options(wanted: Side, needs_columns: bool) -> Iterator[tuple[str, Any]]:

@@ -25,6 +25,8 @@ _PROBED_ITEMS: Final = 200
 _SELECTOR_FIELD: Final = re.compile(r"@?[A-Za-z0-9_]+")
 _QUALIFIER_WORDS: Final = {"qualifier": 4, "type": 3, "code": 2, "system": 2, "name": 1, "id": 1, "label": 1}
 _FLAG_WORDS: Final = ("primary", "default", "main", "preferred")
+_HL7_HEADS: Final = (("PID",), ("ORC",), ("OBR",), ("PID", "OBR"))
+"""The groups of a patient and of an order."""
 
 Keys = tuple[str, ...]
 
@@ -222,7 +224,10 @@ class Reader:
         is_alone = all(len(items) <= 1 for items in lists)
         is_head = is_alone and (self._source.has_rows or (self._source.format == "hl7" and not has_qualifier))
         doubt = "" if is_head else f"taken from item {at + 1} of {spell((place.ref,))}, whose items can change"
-        ref, start = place.ref.with_steps(f"[{at}]"), len(self.columns)
+        # An index would drop further groups. A selector gives their lists too, and refuses a second single value.
+        is_group = is_head and "groups" in self._source.options and place.keys in _HL7_HEADS
+        ref = place.ref.with_steps(_selector("segment", place.keys[-1]) if is_group else f"[{at}]")
+        start = len(self.columns)
         here = replace(place, ref=ref, cost=place.cost + (0.2 if is_head else 2), doubt=place.doubt or doubt)
         self.read_item(here, [items[at] if at < len(items) else ABSENT for items in lists])
         if not is_alone:
@@ -246,13 +251,17 @@ class Reader:
         is_several = any(len(items) > 1 for items in lists)
         is_segment = self._source.format == "hl7" and not keys[-1].isdigit()
         found = []
-        for at, path in enumerate(paths := list(self._selector_paths(items))):
+        paths = list(self._selector_paths(items))
+        first = next((path for path in paths if not path[-1].startswith("@")), None)
+        for path in paths:
             texts = {text_of(single_of(item, path, self._source)) for item in items} - {""}
             rank = _rank_qualifier(Name((*keys, *path), self._source.format), texts, is_pair=len(paths) <= 3)
+            if is_several and path[-1].lower() in ("key", "name") and {("value",), ("Value",)} & set(paths):
+                rank = max(rank, 2 if len(paths) <= 3 else 0)
             rank = 0 if self._source.has_rows and rank < 2 else rank  # rows are mostly records of one kind
             is_sure = rank >= (3 if len(path) == 1 and not is_segment else 4) and (not is_segment or "OBX" in keys[-1:])
             if rank and (len(texts) > 1 if is_several else is_sure):
-                is_leading = at == 0 or path[-1].startswith("@")
+                is_leading = path == first or path[-1].startswith("@")
                 found.append(Qualifier(path, rank + is_leading / 2 - len(path) / 10))
         return sorted(found, key=lambda qualifier: -qualifier.rank)
 

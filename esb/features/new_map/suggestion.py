@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from esb.features.new_map.map_text import LookupKey as LookupKey
 from esb.features.new_map.map_text import LookupOffer as LookupOffer
-from esb.features.new_map.map_text import MapWriter, format_step
+from esb.features.new_map.map_text import MapWriter, format_step, with_doubt
 from esb.features.new_map.marks import Mark as Mark
 from esb.features.new_map.marks import read_marks as read_marks
 from esb.features.new_map.matching import find_outline
@@ -60,14 +60,18 @@ def suggest_maps(
     source = read_side(sources, make_codec, is_wanted=False)
     wanted = read_side([pair[1] for pair in pairs], make_codec, is_wanted=True)
     outline = find_outline(source, wanted, ZoneInfo(time_zone))
+    has_lists = any(isinstance(node, Each) for _, node in walk(outline))
+    is_one_row = source.has_rows and not has_lists and all(len(tree["rows"]) == 1 for tree in source.trees)
+    if is_one_row and source.format == "xlsx":  # its read step cannot count the rows
+        outline = with_doubt(outline, "taken from the first row; further rows are left out")
     trial = Trial(sources, wanted, registry, time_zone)
     for _ in range(_MAX_TRIALS):
         _require_rule(outline, source, wanted)
         writer = MapWriter(name, wanted.format, taken)
-        is_sparse = any(isinstance(node, Gap) or getattr(node, "is_optional", False) for _, node in walk(outline))
-        write = make_write_step(wanted, pairs[0][1], needs_columns=is_sparse, may_be_null=source.has_types)
+        write = make_write_step(wanted, pairs[0][1], needs_columns=True, may_be_null=source.has_types)
         first, *others = writer.write_root(outline)
-        steps = [make_read_step(source), first | _attributes_option(source, wanted), *others, write]
+        read = make_read_step(source, is_one_row=is_one_row)
+        steps = [read, first | _attributes_option(source, wanted), *others, write]
         outcome = trial.run(writer.lines, _format_steps(steps))
         faults = _find_rules_at_fault(outline, outcome.faults) if outcome.results else outcome.faults
         if not faults and outcome.results:

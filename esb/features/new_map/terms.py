@@ -60,9 +60,10 @@ class Wanted:
         """Whether a text would not do."""
         return all(map(is_number, self.distinct))
 
-    def has_fixed_places(self, source: Side) -> bool:
-        """Whether the field is a text with two places, which the numbers of a workbook have only by chance."""
-        return source.format == "xlsx" and all(isinstance(one, str) and _AMOUNT.fullmatch(one) for one in self.distinct)
+    def has_fixed_places(self, source: Side, column: Column) -> bool:
+        """Whether the field is a text with two places, which a cell of a workbook and a sum have only by chance."""
+        is_amount = all(isinstance(one, str) and _AMOUNT.fullmatch(one) for one in self.distinct)
+        return is_amount and (source.format == "xlsx" or column.is_derived)
 
     def is_met(self, case: int, result: Any, *, is_copy: bool = False) -> bool:
         """Whether a result is written as the value of a case."""

@@ -34,7 +34,7 @@ def list_copies(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     is_text = all(isinstance(value, str) for value in values)
     if column.has_attributes and wanted.side.format == "xml":  # a copy would bring the attributes along
         copy = replace(copy, expression=compose("string({})", column.expression))
-    if not is_text and wanted.has_fixed_places(scope.source):
+    if not is_text and wanted.has_fixed_places(scope.source, column):
         return  # a cell has no zeros at its end, so the number needs a format
     yield copy if is_text or not wanted.needs_text else copy.then("string({})", text_of, cost=0.05)
     if not all(isinstance(value, str) for value in wanted.distinct):
@@ -64,6 +64,8 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
         return
     is_bool = any(isinstance(value, bool) for value in scope.probe(column))
     test = column.expression if is_bool else compose("{} == {}", column.expression, literal(words[0]))
+    if words[0] == "true" and not is_bool:  # it reads 1 and True too, and refuses other texts
+        test = compose("bool({})", column.expression)
     is_plain = results[0] == "true" and not wanted.needs_text
     values: tuple[Any, ...] = (True, False) if is_plain else results
     values = tuple(map(int, values)) if wanted.needs_number else values
@@ -73,7 +75,10 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
         expression = compose("{} ? {} : {}", test, literal(yes), literal(no))
         if is_plain:
             expression = compose("!{}" if is_bool else "!({})", test) if is_negated else test
-        if (len(seen) > 1 and not is_negated) or column.name.resembles(wanted.name) or len(wanted.filled) > 3:
+        is_supported = column.name.resembles(wanted.name) or len(wanted.filled) > 3
+        if is_negated and not is_supported:
+            doubt = f"taken for the opposite of {column.text}"
+        if len(seen) > 1 or is_supported:
             yield Term(
                 expression=expression, sources=(column,), cost=0.6 + is_negated, doubt=doubt, takes_blanks="" in seen,
                 compute=partial(_choose, words[0], yes, no), keeps_missing=False, needs=2 if len(seen) > 1 else 9,

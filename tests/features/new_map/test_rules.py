@@ -14,6 +14,10 @@ from esb.features.new_map.outline import Rule
 from esb.features.new_map.samples import detect_format
 
 MSH = "MSH|^~\\&|A|B|C|D|20260317101500||ADT^A01|M1|P|2.5\r"
+ORU = (
+    MSH.replace("ADT^A01", "ORU^R01")
+    + "PID|1||4839\rOBR|1|A77\rOBX|1|NM|HT||182|cm|150-199\rOBX|2|NM|WT||79.5|kg|50-90\r"
+)
 
 # Faults that tools have made when they inferred types, formats and shapes from samples.
 INFERENCE = {
@@ -105,9 +109,31 @@ RULES = {
     "elements with attributes": ('<a><p c="EUR">4.25</p></a>', "<b><v>4.25</v><c>EUR</c></b>", '<a><p c="CHF">1</p></a>', "<b><v>1</v><c>CHF</c></b>", ""),
     "one line on both sides": ("<o><Line><s>BX-410</s><q>125</q></Line></o>", "<r><Pos><a>BX-410</a><n>125</n></Pos></r>", "<o><Line><s>A</s><q>1</q></Line><Line><s>B</s><q>2</q></Line></o>", "<r><Pos><a>A</a><n>1</n></Pos><Pos><a>B</a><n>2</n></Pos></r>", ""),
     "a code with a point in a table": ('[{"v":"1.10","n":4.25},{"v":"2.30","n":7.5}]', "v;n\n1.10;4,25\n2.30;7,5\n", '[{"v":"3.40","n":1.5}]', "v;n\n3.40;1,5\n", ""),
+    "a time without a name behind its day": ("<a><NTANF>20260218</NTANF><NTANZ>143000</NTANZ></a>", '{"at":"2026-02-18T14:30:00+01:00"}', "<a><NTANF>20260801</NTANF><NTANZ>060500</NTANZ></a>", '{"at":"2026-08-01T06:05:00+02:00"}', ""),
+    "a day without its year": ("d,s\n2026-03-14,Pin\n2026-04-27,Wax\n", "d,s\n1403,Pin\n2704,Wax\n", "d,s\n2027-01-02,A\n", "d,s\n0201,A\n", ""),
+    "a qualifier behind the attribute of a segment": ('<m><A SEGMENT="1"><P_Q>AG</P_Q><N>Kiel</N></A><A SEGMENT="1"><P_Q>WE</P_Q><N>Bonn</N></A></m>', '{"c":"Bonn"}', '<m><A SEGMENT="1"><P_Q>WE</P_Q><N>X</N></A><A SEGMENT="1"><P_Q>AG</P_Q><N>Y</N></A></m>', '{"c":"X"}', ""),
+    "a key beside a value": ('{"m":[{"id":5089,"key":"_src","value":"mail"},{"id":5090,"key":"_vat","value":"DE811"}]}', '{"v":"DE811"}', '{"m":[{"id":1,"key":"_vat","value":"AT1"}]}', '{"v":"AT1"}', ""),
 }  # fmt: skip
 
-CASES = INFERENCE | COINCIDENCES | RULES
+# The second document has more or less than the sample.
+OTHER_SHAPES = {
+    "a second order of results": (ORU, '{"p":"4839","r":[{"v":182},{"v":79.5}]}', f"{ORU}OBR|2|A78\rOBX|1|NM|X||5\r", '{"p":"4839","r":[{"v":182},{"v":79.5},{"v":5}]}', ""),
+    "a result without a unit": (ORU, "c,u,r\nHT,cm,150-199\nWT,kg,50-90\n", f"{ORU}OBX|3|ST|X||red\r", "c,u,r\nHT,cm,150-199\nWT,kg,50-90\nX,,\n", ""),
+    "a head with one or no element as rows": ('<a><o n="A71"><b><s>Pin</s></b><b><s>Wax</s></b></o><o n="B82"><b><s>Rope</s></b></o></a>', "n,s\nA71,Pin\nA71,Wax\nB82,Rope\n", '<a><o n="C"/><o n="D"><b><s>x</s></b></o></a>', "n,s\nD,x\n", ""),
+    "the element around a single value repeats": ("<a><Id>A771</Id><Pkg><No>123456</No></Pkg></a>", '{"p":[{"s":"123456"}]}', "<a><Pkg><No>1</No></Pkg><Pkg><No>2</No></Pkg></a>", '{"p":[{"s":"1"},{"s":"2"}]}', ""),
+    "a table without rows": ('{"l":[{"s":"Pin","n":471},{"s":"Wax","n":815}]}', "s,n\nPin,471\nWax,815\n", '{"l":[]}', "s,n\n", ""),
+    "an object is null like other fields": ('[{"t":null,"firm":{"n":"Halm"}},{"t":"Prof","firm":{"n":"Kunz"}}]', "t,f\n,Halm\nProf,Kunz\n", '[{"t":"Dr","firm":null}]', "t,f\nDr,\n", ""),
+    "null is no element": ('{"a":"Kiel","b":"Bonn"}', "<r><a>Kiel</a><b>Bonn</b></r>", '{"a":"Ulm","b":null}', "<r><a>Ulm</a></r>", ""),
+    "null is an empty element like others": ('{"a":"Kiel","b":"Bonn"}', "<r><a>Kiel</a><b>Bonn</b><c/></r>", '{"a":"Ulm","b":null}', "<r><a>Ulm</a><b/><c/></r>", "r.c"),
+    "a second line of an address is missing": ("<a><NAME1>Halm</NAME1><NAME2>Lager</NAME2></a>", '{"a":"Halm","b":"Lager"}', "<a><NAME1>Kunz</NAME1></a>", '{"a":"Kunz"}', ""),
+    "a head without its list in the sample": ('{"o":[{"n":"A71","l":[{"s":"Pin"},{"s":"Rope"}]},{"n":"X5"},{"n":"B82","l":[{"s":"Wax"}]}]}', "n,s\nA71,Pin\nA71,Rope\nB82,Wax\n", '{"o":[{"n":"B","l":[{"s":"x"}]},{"n":"C"}]}', "n,s\nB,x\n", ""),
+    "the only row is the only element": ("no,city\nA901,Kiel\n", "<r><c><no>A901</no><city>Kiel</city></c></r>", "no,city\nB,C\nD,E\n", "<r><c><no>B</no><city>C</city></c><c><no>D</no><city>E</city></c></r>", ""),
+    "XML has two spellings of true": ("<a><l><n>Pin</n><a>true</a></l><l><n>Wax</n><a>false</a></l></a>", '[{"n":"Pin","a":true},{"n":"Wax","a":false}]', "<a><l><n>A</n><a>1</a></l></a>", '[{"n":"A","a":true}]', ""),
+    "a sum without cents": ('{"l":[{"q":3,"p":12.25},{"q":2,"p":7.95}]}', "<r><Total>52.65</Total></r>", '{"l":[{"q":1,"p":5}]}', "<r><Total>5.00</Total></r>", ""),
+    "a time of HL7 has another precision": (f"{MSH}PID|1||4839\r", '{"at":"2026-03-17T10:15:00+01:00"}', MSH.replace("101500", "1015+0000") + "PID|1||4\r", '{"at":"2026-03-17T11:15:00+01:00"}', ""),
+}  # fmt: skip
+
+CASES = INFERENCE | COINCIDENCES | RULES | OTHER_SHAPES
 
 
 def document(text: str) -> tuple[str, str]:
@@ -184,3 +210,35 @@ def test_a_gap_names_the_one_value_in_which_the_samples_differ() -> None:
 def test_a_gap_keeps_its_column() -> None:
     suggestion = suggest((document('[{"a":"Kiel"},{"a":"Bonn"}]'), document("x,a\r\nQ7,Kiel\r\nZ9,Bonn\r\n")))
     assert suggestion.results == [b"x,a\r\n,Kiel\r\n,Bonn\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("source", "wanted", "other", "reason"),
+    [
+        ("id,city\nA771,Kiel\n", '{"city":"Kiel"}', "id,city\nA,Ulm\nB,Hof\n", "expected 1, found 2"),
+        (ORU, '{"p":"4839","r":[{"v":182},{"v":79.5}]}', f"{ORU}PID|2||7\rOBR|1|B\rOBX|1|NM|X||5\r", "has 2 matches"),
+    ],
+)
+def test_a_second_record_is_refused_where_the_map_reads_one(source: str, wanted: str, other: str, reason: str) -> None:
+    suggestion = suggest((document(source), document(wanted)))
+    with pytest.raises(AssertionError, match=reason):
+        apply(suggestion, document(other))
+
+
+def test_the_only_row_of_a_workbook_is_a_guess() -> None:
+    assert marks_of(suggest((("xlsx", '[{"city":"Kiel"}]'), document('{"town":"Kiel"}')))) == {"town": "GUESS"}
+
+
+def test_a_table_gets_the_byte_order_mark_of_its_sample() -> None:
+    wanted = "\ufeffort;n\r\nKöln;471\r\nBonn;815\r\n"
+    assert suggest((document("a,n\nKöln,471\nBonn,815\n"), document(wanted))).results == [wanted.encode()]
+
+
+def test_the_opposite_of_a_flag_is_a_guess() -> None:
+    source, wanted = '[{"s":"Pin","on":true},{"s":"Wax","on":false}]', '[{"s":"Pin","x":false},{"s":"Wax","x":true}]'
+    assert "x = '!item.on'  # GUESS" in suggest((document(source), document(wanted))).maps
+
+
+def test_attributes_of_xml_itself_keep_their_prefixes() -> None:
+    wanted = '<r xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="T"><id xml:lang="de">A771</id></r>'
+    assert suggest((document('{"id":"A771"}'), document(wanted))).results[0].decode().endswith(wanted)
