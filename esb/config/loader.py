@@ -105,11 +105,13 @@ def load_with_problems(
     snapshot_folder: Path | None = None,
     *,
     new_lookups: Mapping[str, bytes] = {},
+    include_tests: bool = False,
 ) -> tuple[Config | None, list[Problem]]:
     """Returns the configuration as far as it could be built, and every problem, including plugins that were
-    left out."""
+    left out. Without `text_overrides` the files of tests are always read."""
+    include_tests = include_tests or not text_overrides
     config, problems, _ = _load(
-        file, registry, text_overrides, snapshot_folder, include_tests=not text_overrides, new_lookups=new_lookups
+        file, registry, text_overrides, snapshot_folder, include_tests=include_tests, new_lookups=new_lookups
     )
     left_out = [problem for plugin in registry.plugins for problem in plugin.problems]
     return config, [*dict.fromkeys(left_out), *problems]

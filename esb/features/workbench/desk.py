@@ -22,6 +22,7 @@ from esb.config.toml.structs import NAME_PATTERN
 from esb.features.drafts.checking import with_line_ends
 from esb.features.drafts.editing import MAX_TEXT_CHARS
 from esb.features.workbench.excerpt import (
+    Section,
     choose_route,
     choose_sections,
     cut_excerpt,
@@ -29,8 +30,18 @@ from esb.features.workbench.excerpt import (
     merge_excerpt,
     split_sections,
 )
-from esb.features.workbench.process import TrialProcess
-from esb.features.workbench.requests import OpenedWork, OpenRequest, SaveRequest, Suggested, Tried, WorkRequest
+from esb.features.workbench.folder_tables import describe_tables, list_lookup_files, select_within_limit
+from esb.features.workbench.process import TrialProcess, TrialStopped
+from esb.features.workbench.requests import (
+    FolderTable,
+    OpenedWork,
+    OpenRequest,
+    SaveRequest,
+    Suggested,
+    TestRun,
+    Tried,
+    WorkRequest,
+)
 from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, Action
 
 MAX_TABLE_BYTES: Final = 50_000
@@ -94,12 +105,22 @@ class Desk:
         plain = [name for item in lookups if "encoding" not in item.text for name in item.names]
         tables = {} if self._is_in_bus else self._read_tables(plain, MAX_TABLE_BYTES)
         versions = {name: version_of(text.encode()) for name, text in {file: texts[file].on_disk, **tables}.items()}
+        sections = [item for text in shown.values() for item in split_sections(text)]
+        outside = (item for item in sections if item.key not in chosen.get(file, []))
         return {
             "route": route, "routes": list_routes(shown), "file": file, "files": list(chosen),
             "sections": chosen.get(file, []), "text": cut_excerpt(shown[file], chosen.get(file, [])),
             "versions": versions, "tables": tables, "other_tables": sorted(set(names) - tables.keys()), "samples": [],
+            "folder_tables": self._list_folder_tables(sections), "other_lookups": list_lookup_files(outside),
             "max_sample_bytes": MAX_SAMPLE_BYTES,
         }  # fmt: skip
+
+    def _list_folder_tables(self, sections: Iterable[Section]) -> dict[str, FolderTable]:
+        paths = sorted(path for path in (self._file.parent / LOOKUPS_FOLDER).glob("*.csv") if _is_table_name(path.name))
+        lookups = (item for item in sections if item.kind == "lookup")
+        encoded = {name for item in lookups if "encoding" in item.text for name in item.names}
+        edited = () if self._is_in_bus else (path for path in paths if path.name not in encoded)
+        return describe_tables(paths, self._read_tables(select_within_limit(edited, MAX_TABLE_BYTES)))
 
     def _read_tables(self, names: Iterable[str], most_bytes: int = MAX_TEXT_CHARS) -> dict[str, str]:
         """The texts of those files that are CSV in UTF-8."""
@@ -119,6 +140,14 @@ class Desk:
         """Raises BadRequest and TrialStopped."""
         suggested: Suggested = await self._run("suggest", await self._read_texts(), request)
         return suggested
+
+    async def run_tests(self, request: WorkRequest) -> TestRun:
+        """Runs the tests of the route with this text. Tests that cannot run do not hinder saving."""
+        try:
+            run: TestRun = await self._run("test", await self._read_texts(), {**request, "samples": []})
+        except (BadRequest, TrialStopped) as error:
+            return {"failing": [], "problem": str(error)}
+        return run
 
     async def prepare_change(self, request: SaveRequest) -> Change:
         """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""

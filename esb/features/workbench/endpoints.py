@@ -70,8 +70,10 @@ async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
     draft = await _find_earlier(control, request) or await begin_draft(control, request, change.file)
     draft = replace(draft, base=change.base, text=change.text, files=change.files, author=actor_of(request))
     (await check_draft(control.require_bus(), draft)).require_config()
+    tests = await _desk_of(control).run_tests(request)
     draft = await save_draft(control, draft)
-    return {"route": change.route, "files": [change.file, *change.files], "draft": draft.id, "revision": draft.revision}
+    files = [change.file, *change.files]
+    return {"route": change.route, "files": files, "tests": tests, "draft": draft.id, "revision": draft.revision}
 
 
 async def _find_earlier(control: ControlBus, request: SaveRequest) -> Draft | None:

@@ -86,10 +86,11 @@ class FolderWork:
             require_rules(config, time())
             if errors := [item for item in await open_components(config, registry) if item.severity == "error"]:
                 raise ConfigError(errors)
+            tests = await self._desk.run_tests(request)
             self._write(change)
         written = {change.file: change.text.encode(), **{Path(name).name: rows for name, rows in tables.items()}}
         return {
-            "route": change.route, "files": [change.file, *change.files],
+            "route": change.route, "files": [change.file, *change.files], "tests": tests,
             "sections": list(dict.fromkeys(item.key for item in split_sections(request["text"]) if item.key)),
             "versions": {name: version_of(content) for name, content in written.items()},
         }  # fmt: skip

@@ -41,9 +41,17 @@ class SampleJson(DocumentJson):
     wanted: dict[str, DocumentJson]
 
 
+class FolderTable(TypedDict):
+    """A CSV file in the folder of lookups. `head` ends with its header. One that can be edited has its `text`."""
+
+    head: str
+    text: NotRequired[str]
+    version: NotRequired[str]
+
+
 class OpenedWork(TypedDict):
     """`files` have sections of the route. `tables` can be edited, and `other_tables` not. `samples` are those of the
-    route's tests."""
+    route's tests. `other_lookups` are declared outside the text, each with its CSV file."""
 
     route: str
     routes: list[str]
@@ -54,6 +62,8 @@ class OpenedWork(TypedDict):
     versions: dict[str, str]
     tables: dict[str, str]
     other_tables: list[str]
+    folder_tables: dict[str, FolderTable]
+    other_lookups: dict[str, str]
     samples: list[SampleJson]
     max_sample_bytes: int
 
@@ -153,11 +163,21 @@ class Suggested(TypedDict):
     offers: dict[str, Offer]
 
 
+class TestRun(TypedDict):
+    """The tests of the route that fail with a text, or the `problem` that keeps them from running. With `lacks_secrets`
+    they may pass with the real secrets."""
+
+    failing: list[str]
+    problem: NotRequired[str]
+    lacks_secrets: NotRequired[bool]
+
+
 class Saved(TypedDict):
     """The files that were written, with the new `sections` and `versions`; or the files of a draft."""
 
     route: str
     files: list[str]
+    tests: TestRun
     draft: NotRequired[str]
     revision: NotRequired[int]
     sections: NotRequired[list[str]]

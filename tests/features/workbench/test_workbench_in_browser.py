@@ -40,8 +40,56 @@ async def choose_file(tab: Page, label: str, name: str, content: str) -> None:
     await expect(tab.locator("main")).to_contain_text(name)
 
 
+async def use_tables_of_the_folder(tab: Page) -> None:
+    text, chips = tab.get_by_label("Text of the map"), tab.locator("#files button")
+    suggested = await text.input_value()
+    for name, first in (("fresh", ""), ("units", "MTR")):
+        await text.press("Control+End")
+        await press(tab, "New lookup")
+        await tab.keyboard.type(f"{name}\n")
+        await expect(tab.locator("#grid input").first).to_have_value(first)
+        await tab.locator("#grid input").first.fill("edited")
+        await press(tab, "Map")
+        await text.fill(suggested)
+        await expect(chips).to_have_text(["Map"])
+    await press(tab, "Use a lookup")
+    await tab.get_by_label('item.Amount["@unit"]').check()
+    await tab.get_by_role("dialog").get_by_role("combobox").first.select_option("units.csv")
+    await tab.get_by_role("dialog").get_by_label("Column with the result").select_option("uom")
+    await settle(tab, "existing-table")
+    await press(tab, "Use the table")
+    await expect(row(tab, "result", "unit")).to_contain_text('"m"')
+    await press(tab, "Save")
+    await expect(tab.locator("#message")).to_contain_text("Saved routes.toml. Next")
+    await text.fill(suggested)
+
+
+async def break_the_test_and_suggest_again(tab: Page) -> None:
+    text, message = tab.get_by_label("Text of the map"), tab.locator("#message")
+    kept = await text.input_value()
+    await text.fill(own := kept.replace("number =", "mine = '1'\nnumber ="))
+    await press(tab, "Save")
+    await expect(message).to_contain_text("1 test of the route will fail with this change: invoices-invoice.")
+    await press(tab, "Suggest")
+    await expect(tab.get_by_role("dialog")).to_contain_text("mine = '1'")
+    await settle(tab, "replace")
+    await press(tab, "Keep my map")
+    await expect(text).to_have_value(own)
+    await press(tab, "Suggest")
+    await press(tab, "Replace them")
+    await expect(message).to_contain_text("of yours")
+    assert "mine" not in await text.input_value()
+    await press(tab, "Undo")
+    await expect(text).to_have_value(own)
+    await text.fill(kept)
+    await press(tab, "Save")
+    await expect(message.locator(".ok")).to_contain_text("Saved routes.toml. Next")
+
+
 async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser: Browser, tmp_path: Path) -> None:
     file = tmp_path / "routes.toml"
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / "lookups/units.csv").write_text("code;note;uom\nMTR;length;m\nLTR;volume;l\n")
     async with serve_folder(file) as links, open_tab(browser, links.page_url, viewport=LAPTOP) as tab:
         await tab.goto(links.issue("me"))
         await tab.get_by_label("Name").fill("invoices")
@@ -57,6 +105,7 @@ async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser:
         await press(tab, "Suggest")
         await expect(tab.locator("#verdict")).to_have_text("2 differences")
         await settle(tab, "suggested")
+        await use_tables_of_the_folder(tab)
         await press(tab, "Use a lookup")
         await tab.get_by_label('item.Amount["@unit"]').check()
         await press(tab, "Create the lookup")
@@ -81,6 +130,7 @@ async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser:
         await expect(tab.locator("#verdict")).to_contain_text("as wanted")
         await press(tab, "Keep as a test")
         await expect(tab.locator("#message")).to_contain_text("Saved routes.toml, 1 lookup, and 1 test")
+        await break_the_test_and_suggest_again(tab)
 
     registry = load_plugins()
     config = load(file, registry, include_tests=True)

@@ -94,6 +94,28 @@ class TestInOneProcess:
         assert len((await call(bus, "open", {"route": "invoices"}))["samples"]) == 1
         assert (await call(bus, "open", {"route": "invoices"}, "adam"))["samples"] == []
 
+    async def test_a_draft_names_the_tests_of_its_route_that_will_fail(self, bus: PageBus, tmp_path: Path) -> None:
+        (tmp_path / "tests").mkdir()
+        test = '[[test]]\nname = "{}"\nroute = "{}"\ngiven = {{ file = "in.xml" }}\nexpect.delivered.books = {}\n'
+        (tmp_path / "tests/in.xml").write_text(INVOICE)
+        (tmp_path / "tests/a.toml").write_text(test.format("two", "invoices", 1) + test.format("foreign", "other", 7))
+        opened = await call(bus, "open", {"route": "invoices"})
+
+        async def run_tests(old: str, new: str) -> Any:
+            return (await call(bus, "save", edited(opened, old, new, versions=opened["versions"])))["tests"]
+
+        assert "two" not in (await run_tests("number =", "no ="))["failing"]
+        assert await run_tests("item.Article", "item.Nothing") == {"failing": ["one", "two"], "lacks_secrets": False}
+        steps = '{ tokenize = ["body.number"] }, { set = { "body.x" = "int(body.number)" } }, { write'
+        assert (await run_tests("{ write", steps))["lacks_secrets"]
+        (tmp_path / "tests/a.toml").write_text("[[test")
+        assert (await run_tests("number =", "no ="))["problem"].startswith("a.toml: ")
+
+    async def test_the_tables_of_the_folder_are_offered_without_their_rows(self, bus: PageBus, tmp_path: Path) -> None:
+        (tmp_path / "lookups/a.csv").write_bytes(b"\xef\xbb\xbfsep=;\r\ncode;name\r\n1;one\r\n")
+        tables = (await call(bus, "open", {"route": "invoices"}))["folder_tables"]
+        assert tables == {"a.csv": {"head": "sep=;\r\ncode;name"}, "z.csv": {"head": "z"}}
+
     async def test_a_trial_does_not_load_other_routes(self, bus: PageBus, tmp_path: Path) -> None:
         file = tmp_path / "routes.toml"
         file.write_text(file.read_text().replace('memory = "other"', 'nothing = "other"'))

@@ -79,13 +79,43 @@ export class Session {
     return Object.fromEntries(Object.entries(tables).filter(([name, text]) => text !== base[name]));
   }
 
+  // Whether the text names this table, itself or by a lookup that is declared elsewhere.
+  usesTable(file) {
+    const lookups = Object.entries(this.opened.other_lookups).filter(([, own]) => own === file).map(([name]) => name);
+    const text = this.work.text.replace(/^\s*#.*/gm, "").replace(/\\?["']/g, '"');
+    return [file, ...lookups].some((name) => text.includes(`"${name}"`));
+  }
+
+  // The changed tables. One that the text no longer names is neither tried nor saved, but an undo brings it back.
+  #listEdits(base) {
+    const edits = Object.entries(this.#listChanged(this.work.tables, base));
+    return Object.fromEntries(edits.filter(([file]) => this.usesTable(file)));
+  }
+
+  // Opens the tables of the folder that the text has begun to name.
+  openUsedTables() {
+    const { work } = this;
+    for (const [file, { text, version }] of Object.entries(this.opened.folder_tables)) {
+      if (text === undefined || file in work.base.tables || !this.usesTable(file)) continue;
+      work.tables[file] ??= text;
+      work.versions = { [file]: version, ...work.versions };
+      for (const state of ["base", "saved"]) work[state] = { ...work[state], tables: { [file]: text, ...work[state].tables } };
+    }
+  }
+
+  // Forgets the edits of the tables that the text no longer names.
+  dropUnusedTables() {
+    const { tables, base } = this.work;
+    this.work.tables = { ...base.tables, ...Object.fromEntries(Object.entries(tables).filter(([file]) => this.usesTable(file))) };
+  }
+
   get isUntouched() {
     return this.work.text === this.work.starter;
   }
 
   get hasChanges() {
-    const { text, tables, saved } = this.work;
-    return (text !== saved.text && !this.isUntouched) || Object.keys(this.#listChanged(tables, saved.tables)).length > 0;
+    const { text, saved } = this.work;
+    return (text !== saved.text && !this.isUntouched) || Object.keys(this.#listEdits(saved.tables)).length > 0;
   }
 
   storeWork() {
@@ -130,11 +160,11 @@ export class Session {
   }
 
   #describe(samples, withData) {
-    const { route, sections, text, tables, base } = this.work;
+    const { route, sections, text, base } = this.work;
     const document = ({ id, name, data }) => ({ id, name, data: withData || !this.sent.has(id) ? data : undefined });
     const wanted = (sample) => Object.fromEntries(Object.entries(sample.wanted).map(([target, item]) => [target, document(item)]));
     return {
-      route, file: this.opened.file, sections, text, tables: this.#listChanged(tables, base.tables),
+      route, file: this.opened.file, sections, text, tables: this.#listEdits(base.tables),
       samples: samples.map((sample) => ({ ...document(sample), headers: sample.headers, wanted: wanted(sample) })),
     };
   }
@@ -154,6 +184,7 @@ export class Session {
   }
 
   async save(tests) {
+    this.dropUnusedTables();
     const { work } = this, { versions, draft, revision } = work, now = { text: work.text, tables: { ...work.tables } };
     const saved = await this.#request("/workbench/save", { ...this.#describe(tests, true), versions, draft, revision });
     Object.assign(work, { saved: now, starter: null, draft: saved.draft, revision: saved.revision });

@@ -4,6 +4,7 @@ import { Editor, listCompletions, openCall } from "./workbench-editor.js";
 import { counted, CsvTable, element, Grid, RowList, showChips } from "./workbench-parts.js";
 import * as paths from "./workbench-paths.js";
 import { decodeText, Session } from "./workbench-session.js";
+import { listTables, TableChoice, writeLookup } from "./workbench-tables.js";
 
 const TYPING_PAUSE_MS = 60;
 const SHOWN_CASES = 3;
@@ -17,6 +18,9 @@ const editor = new Editor(byId("editor"), { complete, change: followEdit, move: 
 const fields = new RowList(byId("fields"), { choose: insertField, point: showFieldHelp });
 const result = new RowList(byId("result"), { choose: goToField });
 const grid = new Grid(byId("grid"), (table) => changeTable(view.table, table));
+const lookupName = byId("lookup").querySelector("[name=lookup]");
+const lookupTable = new TableChoice(byId("lookup-table"), (name) => { lookupName.value = name; });
+const offerTable = new TableChoice(byId("offer-table"));
 let outline = new paths.Outline("");
 
 function button(text, click, style = "") {
@@ -108,6 +112,7 @@ function showTried(tried, isCurrent) {
 
 function loadText(text) {
   session.work.text = text;
+  session.openUsedTables();
   outline = new paths.Outline(text);
   editor.load(text, outline.sections.find((section) => section.kind === "map")?.end ?? 0);
   showFiles();
@@ -116,6 +121,7 @@ function loadText(text) {
 
 function followEdit() {
   session.work.text = editor.text;
+  session.openUsedTables();
   outline = new paths.Outline(editor.text);
   noteChange();
 }
@@ -468,9 +474,14 @@ async function useOffer(fault) {
     "label", {}, element("input", { type: "radio", name: "key", value: at, checked: at ? undefined : "" }),
     element("code", {}, key.source), element("small", {}, describe(key.csv)),
   )));
+  offerTable.show(listKnownTables(), name);
   if (await openDialog(byId("offer")) !== "use") return;
   const key = offer.keys[byId("offer").querySelector(":checked").value];
-  settleMark(fault, key.rule);
+  const table = offerTable.chosen;
+  if (!table && listKnownTables().some(({ file }) => file === offer.file)) throw new Error(`lookups/${offer.file} already exists. Choose it as the table, or press Suggest again.`);
+  session.dropUnusedTables();
+  settleMark(fault, table ? key.rule.replace(/(lookup\(\\?")[\w-]+/, `$1${table.name}`) : key.rule);
+  if (table) return declareLookup(table);
   session.work.tables[offer.file] = key.csv;
   appendSection(offer.section);
 }
@@ -503,8 +514,10 @@ function goToNextFault() {
 // Lookups
 
 function showFiles() {
-  const { tables, draft } = session.work, { file, files, route, other_tables: others } = session.opened, { hasChanges } = session;
-  const named = [...new Set(outline.lookupOption("csv").values())], shorten = (name) => name.replace(`${route}-`, "").replace(/\.csv$/, "");
+  const { tables, draft } = session.work, { file, files, route, other_tables: used, folder_tables: inFolder } = session.opened, { hasChanges } = session;
+  const others = [...new Set([...used, ...Object.keys(inFolder)])];
+  const elsewhere = Object.values(session.opened.other_lookups).filter((name) => name && session.usesTable(name));
+  const named = [...new Set([...outline.lookupOption("csv").values(), ...elsewhere])], shorten = (name) => name.replace(`${route}-`, "").replace(/\.csv$/, "");
   showChips(byId("files"), [
     { text: "Map", isChosen: !view.table, choose: () => showTable("") },
     ...named.filter((name) => name in tables).map((name) => ({ text: shorten(name), isChosen: name === view.table, choose: () => showTable(name) })),
@@ -547,57 +560,108 @@ function appendSection(section) {
   editor.select(cursor);
 }
 
+// The tables of the folder and of this text, and all declared lookups.
+function listKnownTables() {
+  const { folder_tables: inFolder, other_lookups: others } = session.opened;
+  const own = Object.entries(session.work.tables).filter(([file]) => session.usesTable(file) || file in session.work.base.tables);
+  const heads = Object.fromEntries([...Object.entries(inFolder).map(([file, { head }]) => [file, head]), ...own]);
+  return listTables(new Map([...Object.entries(others), ...outline.lookupOption("csv")]), heads);
+}
+
+function declareLookup(table) {
+  if (!table.isDeclared) appendSection(writeLookup(table));
+}
+
+// Gives a lookup its section. A file of this name is its table, with the rows and columns that it has.
 function createLookup(name) {
-  const file = `${name}.csv`;
-  if (!session.opened.other_tables.includes(file)) session.work.tables[file] ??= "code,value\n";
-  appendSection(`[lookup.${name}]\ncsv = "${file}"\nkey = "code"\nvalue = "value"\n`);
+  const file = `${name}.csv`, head = session.work.base.tables[file] ?? session.opened.folder_tables[file]?.head;
+  session.dropUnusedTables();
+  if (head === undefined) session.work.tables[file] ??= "code,value\n";
+  declareLookup({ name, file, columns: new CsvTable(head ?? session.work.tables[file]).columns });
 }
 
 async function askLookup() {
   const dialog = byId("lookup"), form = dialog.querySelector("form"), { map } = placeOfCursor();
   const entry = outline.entriesOf(map).find(({ start, end, expression }) => expression && start <= editor.cursor && editor.cursor <= end);
   form.reset();
+  lookupTable.show(listKnownTables());
   byId("wrap").hidden = !entry;
   byId("wrap").querySelector("span").textContent = entry ? `Look up ${entry.expression} in it, for ${entry.names.join(".")}` : "";
   if (await openDialog(dialog) !== "use") return;
-  const name = form.elements.lookup.value, isWrapped = entry && form.elements.wrap.checked;
+  const table = lookupTable.chosen, name = table?.isDeclared ? table.name : lookupName.value, isWrapped = entry && form.elements.wrap.checked;
+  const file = table ? table.file : `${name}.csv`;
+  session.dropUnusedTables();
   showTable("");
   if (isWrapped) editor.replace(entry.valueStart, entry.valueStart + entry.written.length, paths.formatText(`lookup("${name}", ${entry.expression})`));
-  if (!outline.find("lookup", name)) createLookup(name);
-  if (isWrapped || !(`${name}.csv` in session.work.tables)) return;
-  showTable(`${name}.csv`);
+  if (table) declareLookup({ ...table, name });
+  else createLookup(name);
+  if (isWrapped) return;
+  if (!(file in session.work.tables && session.usesTable(file))) return announce("info", `Use it in a field: lookup("${name}", CODE).`);
+  showTable(file);
   grid.focus(1);
 }
 
 // Suggesting and saving
+
+// The lines of the editor that a new text lacks, without those that the workbench has written itself.
+function listOwnLines(text) {
+  const split = (one) => (one ?? "").split("\n").map((line) => line.trim());
+  const kept = new Set([text, session.work.suggested, session.work.starter].flatMap(split));
+  return split(editor.text).filter((line) => line && !kept.has(line) && !/^\[[^=]*\]$/.test(line));
+}
+
+async function confirmReplacing(lines) {
+  byId("message").replaceChildren();
+  byId("replace").querySelector("p").textContent = `The suggestion replaces the maps of the route. You would lose ${counted(lines.length, "line")}:`;
+  byId("replace").querySelector("pre").textContent = lines.join("\n");
+  return await openDialog(byId("replace")) === "use";
+}
 
 async function suggest() {
   const key = wantedKey(), pairs = [session.sample, ...session.samples.filter((sample) => sample !== session.sample)].filter((sample) => sample?.wanted[key]);
   if (!pairs.length) throw new Error("A suggestion needs a sample and its wanted result. Add both first.");
   announce("info", "Comparing the samples …");
   const { text, offers } = await session.suggest(pairs.map((sample) => ({ ...sample, wanted: { [chosenOutput()?.target ?? ""]: sample.wanted[key] } })));
-  const old = editor.text;
-  session.work.offers = offers;
+  const old = editor.text, lost = listOwnLines(text), { suggested, offers: oldOffers } = session.work;
+  if (lost.length && !await confirmReplacing(lost)) return;
+  const oldLines = new Set(old.split("\n")); // a line of the person stays theirs when the suggestion has it too
+  const written = text.split("\n").filter((line) => !oldLines.has(line) || suggested?.split("\n").includes(line));
+  Object.assign(session.work, { offers, suggested: written.join("\n") });
   showTable("");
   editor.replace(0, old.length, text);
   editor.select(0);
   const marks = text.match(/# (GUESS|GAP) /g)?.length ?? 0;
-  const undo = button("Undo", guarded(() => editor.replace(0, editor.text.length, old)));
-  announce("info", `Suggested from ${counted(pairs.length, "pair")} of samples. ${marks ? `${counted(marks, "field")} could not be proved: see the list below the map.` : "The samples prove each field."}`, undo);
+  const undo = button("Undo", guarded(() => {
+    Object.assign(session.work, { suggested, offers: oldOffers });
+    editor.replace(0, editor.text.length, old);
+  }));
+  const replaced = lost.length ? `, in place of ${counted(lost.length, "line")} of yours` : "";
+  announce("info", `Suggested from ${counted(pairs.length, "pair")} of samples${replaced}. ${marks ? `${counted(marks, "field")} could not be proved: see the list below the map.` : "The samples prove each field."}`, undo);
+}
+
+// The sentences about the tests that fail with the saved text. The server has not run those that `kept` samples become.
+function describeTests({ failing, problem, lacks_secrets: lacksSecrets }, kept) {
+  const unmet = kept.filter((sample) => view.tones.get(sample.id) === "attention");
+  return [
+    problem !== undefined && ` The tests of the route cannot be run: ${problem}.`,
+    failing.length > 0 && ` ${counted(failing.length, "test")} of the route ${lacksSecrets ? "may" : "will"} fail with this change: ${failing.join(", ")}.`,
+    lacksSecrets && " The workbench has no secrets, so only esb test can tell.",
+    ...unmet.map(({ name }) => ` The test of ${name} fails until the result is as wanted.`),
+  ].filter(Boolean).join("");
 }
 
 async function save(test) {
-  const saved = await session.save(session.samples.filter((sample) => sample.isKept || sample === test));
-  const warning = test && view.tones.get(test.id) === "attention" ? " The test fails until the result is as wanted." : "";
+  const kept = session.samples.filter((sample) => sample.isKept || sample === test), saved = await session.save(kept);
+  const warning = describeTests(saved.tests, kept), tone = warning ? "attention" : "ok";
   const count = (pattern, noun) => ((found) => found && counted(found, noun))(saved.files.filter((name) => pattern.test(name)).length);
   const files = new Intl.ListFormat("en").format([saved.files[0], count(/^lookups\//, "lookup"), count(/^tests\/.*\.toml$/, "test")].filter(Boolean));
   showFiles();
   if (saved.draft) {
     const link = element("a", { class: "button primary", href: `/ui/drafts/${saved.draft}/plan` }, "Show the plan");
-    return announce("ok", `The draft has ${files}. Nothing changes until it is applied.${warning}`, link);
+    return announce(tone, `The draft has ${files}. Nothing changes until it is applied.${warning}`, link);
   }
   history.replaceState(null, "", `?${new URLSearchParams({ route: saved.route, file: session.opened.file })}`);
-  announce("ok", `Saved ${files}.${warning} Next: ${test ? "esb test, then " : ""}esb run, or esb apply for a running bus.`);
+  announce(tone, `Saved ${files}.${warning} Next: ${test || warning ? "esb test, then " : ""}esb run, or esb apply for a running bus.`);
 }
 
 async function keepAsTest() {
@@ -641,6 +705,7 @@ const fits = await session.restore();
 for (const [id, action] of Object.entries(actions)) byId(id).addEventListener("click", guarded(action));
 acceptFiles(byId("sample-file"), byId("sample-pane"), addSample);
 acceptFiles(byId("wanted-file"), byId("result-pane"), setWanted);
+lookupName.addEventListener("input", () => lookupTable.follow(lookupName.value));
 byId("find").addEventListener("input", showFields);
 byId("find").addEventListener("keydown", (event) => event.key === "ArrowDown" && (event.preventDefault(), fields.moveToNext((row) => !row.isBranch)));
 document.addEventListener("keydown", pressKey);

@@ -19,6 +19,7 @@ from esb.config.with_plugins import load_config_plugins
 from esb.errors import EsbError
 from esb.features.workbench.process import LENGTH_BYTES, frame
 from esb.features.workbench.trial.job import DataLacking, DocumentCache, Job
+from esb.features.workbench.trial.route_tests import run_route_tests
 from esb.features.workbench.trial.run import try_work
 from esb.features.workbench.trial.sample_tests import make_tests, read_test_samples
 from esb.features.workbench.trial.suggesting import suggest_text
@@ -26,7 +27,9 @@ from esb.plugin.registry import Registry, is_unchanged
 
 NICENESS: Final = 5
 """The bus goes first when they share a processor."""
-_ACTIONS: Final = {"try": try_work, "suggest": suggest_text, "keep": make_tests, "tests": read_test_samples}
+_ACTIONS: Final = {
+    "try": try_work, "suggest": suggest_text, "keep": make_tests, "tests": read_test_samples, "test": run_route_tests,
+}  # fmt: skip
 
 
 class JobRunner:

@@ -12,7 +12,7 @@ from esb.admin.request_parsing import BadRequest
 MAX_SAMPLE_BYTES: Final = 10_000_000
 MAX_REMEMBERED_BYTES: Final = 100_000_000
 
-Action = Literal["try", "suggest", "keep", "tests"]
+Action = Literal["try", "suggest", "keep", "tests", "test"]
 
 
 class Document(Struct, frozen=True, kw_only=True):

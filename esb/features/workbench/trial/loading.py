@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.request_parsing import BadRequest
 from esb.config.loader import load_with_problems
 from esb.config.model import Config
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
@@ -71,6 +72,17 @@ def load_work(job: Job, registry: Registry) -> LoadedWork:
     return loaded
 
 
+def load_with_tests(job: Job, registry: Registry) -> Config:
+    """Loads all sections, and the files of tests. Raises BadRequest with the first error."""
+    keys = {item.key for text in job.texts.values() for item in split_sections(text)}
+    config, problems = _ExcerptLoader(job, registry, keys).load_once(include_tests=True)
+    relevant = (item for item in problems if config is None or item.place.startswith("test"))
+    errors = [item for item in relevant if item.severity == "error"]
+    if config is None or errors:
+        raise BadRequest("; ".join(f"{Path(item.file or '').name}: {item.message}" for item in errors[:1]))
+    return config
+
+
 def _fill_marks(text: str) -> str:
     """The text with `***` for the mark of each hidden value; in a map and in a `set` as an expression."""
 
@@ -111,7 +123,7 @@ class _ExcerptLoader:
             return self._finish(None, problems)
         hides_names = any(map(_DEFINES_NAMES.search, removed))
         for round in range(_MAX_ROUNDS):
-            config, found = self._load_once()
+            config, found = self.load_once()
             errors = [item for item in found if item.severity == "error"]
             if not round and not hides_names:
                 problems += [item for item in found if item.severity == "error" or self._index(item) >= 0]
@@ -128,15 +140,16 @@ class _ExcerptLoader:
         loaded.faults.extend(map(loaded.describe, dict.fromkeys(problems)))
         return loaded
 
-    def _load_once(self) -> tuple[Config | None, Sequence[Problem]]:
+    def load_once(self, *, include_tests: bool = False) -> tuple[Config | None, Sequence[Problem]]:
         texts = {**self._on_disk, self._job.work.file: self._above + "\n".join(self._lines)}
         try:
             if self._job.is_guarded:
                 guard_draft(self._main, self._registry, self._on_disk, texts)
         except ConfigError as error:
             return None, error.problems
+        tables = encode_tables(self._job.work.tables)
         config, problems = load_with_problems(
-            self._main, self._registry, texts, new_lookups=encode_tables(self._job.work.tables)
+            self._main, self._registry, texts, new_lookups=tables, include_tests=include_tests
         )
         # People lack their hashes here, and their rights may name routes that are not loaded.
         return config, [

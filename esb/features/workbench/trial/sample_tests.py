@@ -89,12 +89,12 @@ def _write_test(
 
 async def read_test_samples(job: Job, registry: Registry) -> list[SampleJson]:
     """The samples of the first tests of the route."""
-    found = (_read_sample(test, folder) for test, folder in _list_tests(job) if test.get("route") == job.work.route)
+    found = (_read_sample(test, folder) for test, folder in list_tests(job) if test.get("route") == job.work.route)
     distinct = {sample["data"]: sample for sample in islice(filter(None, found), MAX_OFFERED_TESTS)}
     return list(distinct.values())
 
 
-def _list_tests(job: Job) -> Iterator[tuple[Mapping[str, Any], Path]]:
+def list_tests(job: Job) -> Iterator[tuple[Mapping[str, Any], Path]]:
     """Each test with its folder. `esb check` reports the files that are left out here."""
     folder = Path(job.main_file).parent
     texts = {

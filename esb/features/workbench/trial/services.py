@@ -47,13 +47,18 @@ class FieldError(Struct, frozen=True):
     missed: MissedRow | None
 
 
+def without_secrets(config: Config) -> Config:
+    """The configuration with a random value for each secret."""
+    stand_in = PluginReference("trial:")
+    stand_in.read = lambda: _STAND_IN
+    return replace(config, secrets=dict.fromkeys(config.secrets, stand_in))
+
+
 class TrialServices(BusServices):
     """`errors` gets the errors of all fields of maps."""
 
     def __init__(self, config: Config, registry: Registry) -> None:
-        stand_in = PluginReference("trial:")
-        stand_in.read = lambda: _STAND_IN
-        super().__init__(replace(config, secrets=dict.fromkeys(config.secrets, stand_in)), registry, SystemClock())
+        super().__init__(without_secrets(config), registry, SystemClock())
         self.only_previews = True
         self.errors: list[FieldError] = []
         self._compiler = MapCompiler(config.maps, self.environment)
