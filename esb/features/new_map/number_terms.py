@@ -196,7 +196,9 @@ def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands
             yield from shape.write(replace(combine("{} * {}", operator.mul, one, price), needs=0), is_exact=False)
     for sign, pairs in (("*", combinations), ("+", combinations), ("-", permutations), ("/", permutations)):
         for left, right in pairs(operands, 2):
-            term = combine(f"{{}} {sign} {{}}", _OPERATORS[sign], left, right, cost=1 + "*+-/".index(sign) / 4)
+            term = combine(
+                f"{{}} {sign} {{}}", _OPERATORS[sign], left, right, cost=1 + ("*", "+", "-", "/").index(sign) / 4
+            )
             yield from shape.write(term, is_exact=sign in "+-")
     for operand in operands:
         yield from shape.write(operand.then("-{}", operator.neg, cost=1))
