@@ -29,6 +29,7 @@ ROWS_AND_COLUMNS = {
 """Names of real tables that are used in many files."""
 FILES_WITH_TABLES = (
     "esb/features/tables/",
+    "esb/features/new_map/",
     "esb/features/workbench/",
     "esb/config/sections/table_uses.py",
     "esb/config/sections/windows.py",

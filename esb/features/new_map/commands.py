@@ -58,13 +58,15 @@ def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: P
         raise click.UsageError("each --from needs its --to")
     if not NAME_PATTERN.fullmatch(name):
         raise click.UsageError(f'"{printable(name)}" cannot be a name; names are a-z 0-9 _ -, at most 48')
+    from esb.features.new_map.project_tables import read_tables
     from esb.features.new_map.suggestion import suggest_maps
 
     config, registry = _open_project(file, name)
     pairs = [(_read_sample(one), _read_sample(other)) for one, other in zip(sources, results, strict=True)]
+    tables = read_tables(config.folder, config.raw_values.get("lookup", {}))
     try:
         taken = {*config.maps, *config.lookups, *(path.stem for path in config.folder.glob("lookups/*"))}
-        suggestion = suggest_maps(name, pairs, registry, time_zone=config.bus.time_zone, taken=taken)
+        suggestion = suggest_maps(name, pairs, registry, time_zone=config.bus.time_zone, taken=taken, project=tables)
     except UnusableSample as error:
         raise CommandError(f"{printable(str(error))}\nnothing was written", 2) from error
     files = list_files(config, name, pairs, suggestion)
@@ -76,6 +78,10 @@ def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: P
         "marks": to_builtins(marks), "lookups": to_builtins(suggestion.lookups),
     }  # fmt: skip
     print_response(response, as_json, lambda _: _print_summary(response, marks))
+    for reason in tables.unread if marks else ():
+        print_line(printable(reason), err=True)
+    if any(mark.kind == "GAP" for mark in marks):
+        print_line("the test expects the whole wanted sample, so it fails until the gaps are closed", err=True)
     first = "settle the marks in the file (esb check lists them), then " if marks else ""
     print_line(format_next(f"{first}esb test; esb run takes the files in in/{name}"), err=True)
 

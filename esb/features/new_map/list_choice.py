@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.features.new_map.expression import Expression, Ref, compose, literal, spell, with_variables
 from esb.features.new_map.flat_lists import Levels, flatten
+from esb.features.new_map.marks import describe_rival
 from esb.features.new_map.names import Name, is_line_name, singular, words_of
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.values import has_value, leaves_of, loose_keys, number_of, text_of
@@ -76,7 +77,7 @@ class ListChooser:
         for other_rating, other in rated:
             is_nested = best.keys[: len(other.keys)] == other.keys or other.keys[: len(best.keys)] == best.keys
             if other_rating == rating and not is_nested and other.cost < best.cost + 0.5:
-                return _doubted(best, f"{spell(other.expression)} fits the samples too")
+                return _doubted(best, describe_rival(spell(other.expression)))
         return best
 
     def _rate(self, found: Arrangement, leaves: Leaves) -> int:
@@ -232,7 +233,7 @@ class ListChooser:
                 found.append(replace(source, expression=reverse, items=[one[::-1] for one in items], cost=cost + 0.2))
         for one in found:
             rival = next((other for other in found if other is not one and _same(one, other)), None)
-            doubt = "" if rival is None else f"the order of {spell(rival.expression)} fits too"
+            doubt = "" if rival is None else describe_rival(f"the order of {spell(rival.expression)}")
             yield _doubted(replace(one, cost=source.cost + one.cost), doubt)
 
     def _is_in_order(self, source: Arrangement) -> bool:

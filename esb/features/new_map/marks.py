@@ -40,6 +40,11 @@ class Mark(Struct, frozen=True):
         return printable(f"# {self.kind} {self.path}: {self.reason}")
 
 
+def describe_rival(rule: str) -> str:
+    """The reason of a GUESS that has an alternative. It is also shown without the line of the written rule."""
+    return f"the written rule fits the samples, but so does another one: {rule}"
+
+
 def read_marks(text: str) -> list[Mark]:
     """The marks in the comments of a TOML text, which need not be valid. Words in a string are no mark."""
     marks, line, counted_to = [], 1, 0

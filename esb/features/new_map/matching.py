@@ -13,6 +13,7 @@ from esb.features.new_map.flat_lists import FlatItem, Levels
 from esb.features.new_map.list_choice import Arrangement, ListChooser
 from esb.features.new_map.names import Name, is_line_name, is_list_in
 from esb.features.new_map.outline import Each, Fields, Gap, Listed, Node, Rule, format_path, walk
+from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import Side, UnusableSample
 from esb.features.new_map.scopes import (
     Column,
@@ -25,6 +26,7 @@ from esb.features.new_map.scopes import (
     keys_of,
     single_of,
 )
+from esb.features.new_map.table_choice import prefer_table
 from esb.features.new_map.terms import Wanted
 from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, leaves_of, number_of, text_of
 
@@ -32,13 +34,13 @@ MAX_FIELDS: Final = 1000
 _MAX_LISTED_ITEMS: Final = 30
 
 
-def find_outline(source: Side, wanted: Side, zone: tzinfo) -> Node:
+def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[CodeTable] = ()) -> Node:
     """The outline for the samples. Raises UnusableSample for too many fields.
 
     An element that came once may turn out to be a list. The other rules must know that, so they are found again."""
-    first = _Matcher(source, wanted, zone, frozenset())
+    first = _Matcher(source, wanted, zone, frozenset(), tables)
     outline = first.match_document()
-    return _Matcher(source, wanted, zone, frozenset(first.lines)).match_document() if first.lines else outline
+    return _Matcher(source, wanted, zone, frozenset(first.lines), tables).match_document() if first.lines else outline
 
 
 class _Pending:
@@ -55,11 +57,14 @@ class _Pending:
 
 
 class _Matcher:
-    def __init__(self, source: Side, wanted: Side, zone: tzinfo, repeating: frozenset[Keys]) -> None:
+    def __init__(
+        self, source: Side, wanted: Side, zone: tzinfo, repeating: frozenset[Keys], tables: Sequence[CodeTable]
+    ) -> None:
         self._source = source
         self._wanted = wanted
         self._zone = zone
         self._repeating = repeating
+        self._tables = tables
         self._field_count = 0
         self.lines: Final[set[Keys]] = set()
         """The single elements that were taken for the lines of the document."""
@@ -72,7 +77,8 @@ class _Matcher:
         self._match(pending, path, nodes, result, 0)
         chooser = FieldChooser(pending.scope, self._zone, pending.indexes, pending.totals)
         for holder, key, wanted in pending.fields:
-            holder[key] = _unless_open(chooser.choose(wanted), pending)
+            node = prefer_table(chooser.choose(wanted), wanted, pending.scope, self._tables)
+            holder[key] = _unless_open(node, pending)
         return _with_doubts_of_lists(result[0])
 
     def _match(self, pending: _Pending, path: Keys, nodes: Sequence[Any], holder: Any, key: Any) -> None:

@@ -37,9 +37,10 @@ def list_files(
     tests = _free_name(name, lambda one: any(Path(folder, "tests", one + end).exists() for end in ("", ".toml")))
     old = config.file_texts[config.file.name]
     owner = "" if config.defaults.owner else 'owner = "you@example.org"\n'
+    keys = f"keys = {format_value(suggestion.keys)}\n" if suggestion.keys else ""
     sections = [
         f'[route.{name}]\n{owner}from = {{ file = "in/{name}", done = "in/{name}/done" }}\n'
-        f'do = {suggestion.steps_text}\nto = ["{target}"]\n',
+        f'do = {suggestion.steps_text}\n{keys}to = ["{target}"]\n',
         f'[target.{target}]\nfile = "out/{name}"\nname = "{{message.id}}.{pairs[0][1].format}"\n',
         suggestion.maps,
         *(offer.section for offer in suggestion.lookups),
@@ -47,7 +48,7 @@ def list_files(
     added = "\n\n" + "\n".join(sections)
     files = {config.file: (old.rstrip() + (added.replace("\n", "\r\n") if "\r\n" in old else added)).encode()}
     files |= {folder / "lookups" / offer.file: offer.keys[0].csv.encode() for offer in suggestion.lookups}
-    files |= {folder / "tests" / path: content for path, content in _list_tests(name, target, tests, pairs, suggestion)}
+    files |= {folder / "tests" / path: content for path, content in _list_tests(name, target, tests, pairs)}
     return files
 
 
@@ -56,20 +57,17 @@ def _free_name(wish: str, is_taken: Callable[[str], bool]) -> str:
 
 
 def _list_tests(
-    route: str, target: str, folder: str, pairs: Sequence[tuple[Sample, Sample]], suggestion: Suggestion
+    route: str, target: str, folder: str, pairs: Sequence[tuple[Sample, Sample]]
 ) -> Iterator[tuple[str, bytes]]:
-    """The samples and a test for each pair. With gaps in the maps, a test expects the sample without those fields."""
-    has_gaps = any(mark.kind == "GAP" for mark in suggestion.marks)
+    """The samples and a test for each pair. It expects the whole wanted sample, so it fails while a gap is open."""
     tests = []
-    for at, ((source, wanted), result) in enumerate(zip(pairs, suggestion.results, strict=True), 1):
+    for at, (source, wanted) in enumerate(pairs, 1):
         number = str(at) if at > 1 else ""
-        given, whole = f"{folder}/from{number}.{source.format}", f"{folder}/want{number}.{wanted.format}"
-        expected = f"{folder}/want{number}-without-gaps.{wanted.format}" if has_gaps else whole
-        yield from {given: source.content, expected: result, whole: wanted.content}.items()
-        title = f"{route}: {source.name} becomes {wanted.name}{', apart from the gaps' if has_gaps else ''}"
-        note = f'# When the gaps are closed, expect the whole sample: file = "{whole}"\n' if has_gaps else ""
+        given, expected = f"{folder}/from{number}.{source.format}", f"{folder}/want{number}.{wanted.format}"
+        yield from {given: source.content, expected: wanted.content}.items()
+        title = f"{route}: {source.name} becomes {wanted.name}" + (f" (pair {at})" if number else "")
         tests.append(
-            f'[[test]]\nname = {format_value(title + (f" (pair {at})" if number else ""))}\nroute = "{route}"\n'
-            f'given = {{ file = "{given}" }}\n{note}expect.bodies.{target} = {{ file = "{expected}" }}\n'
+            f'[[test]]\nname = {format_value(title)}\nroute = "{route}"\n'
+            f'given = {{ file = "{given}" }}\nexpect.bodies.{target} = {{ file = "{expected}" }}\n'
         )
     yield f"{folder}.toml", "\n".join(tests).encode()

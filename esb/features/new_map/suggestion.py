@@ -18,24 +18,30 @@ from esb.features.new_map.marks import Mark as Mark
 from esb.features.new_map.marks import read_marks as read_marks
 from esb.features.new_map.matching import find_outline
 from esb.features.new_map.outline import Each, Gap, Node, Rule, walk, with_gaps, without_lists
+from esb.features.new_map.project_tables import NO_TABLES, ProjectTables
+from esb.features.new_map.route_key import find_route_keys
 from esb.features.new_map.samples import Sample as Sample
 from esb.features.new_map.samples import Side, make_read_step, make_write_step, read_side
 from esb.features.new_map.samples import UnusableSample as UnusableSample
 from esb.features.new_map.samples import detect_format as detect_format
 from esb.features.new_map.scopes import Keys
+from esb.features.new_map.table_choice import list_used_tables
 from esb.features.new_map.trial import Trial, open_codecs
 from esb.plugin.registry import Registry
+from esb.redaction import printable
 
 _MAX_TRIALS: Final = 12
 _STEPS_ON_ONE_LINE: Final = 110
 
 
 class Suggestion(Struct, frozen=True, kw_only=True):
-    """`maps` is the TOML of all maps, and `steps` is the `do` of a route that uses them. The lines of the `marks` are
-    those in `maps`. No rule there uses one of the `lookups` yet. `results` are what the steps make of each sample."""
+    """`maps` is the TOML of all maps, and of the lookups that they need and the project has not declared. `steps` and
+    `keys` are for a route that uses them. The lines of the `marks` are those in `maps`. No rule there uses one of the
+    `lookups` yet. `results` are what the steps make of each sample."""
 
     maps: str
     steps: Sequence[Mapping[str, Any]]
+    keys: Mapping[str, str]
     marks: Sequence[Mark]
     lookups: Sequence[LookupOffer]
     results: Sequence[bytes]
@@ -50,21 +56,24 @@ class Suggestion(Struct, frozen=True, kw_only=True):
 
 def suggest_maps(
     name: str, pairs: Sequence[tuple[Sample, Sample]], registry: Registry, *, time_zone: str = "UTC",
-    taken: Collection[str] = (),
+    taken: Collection[str] = (), project: ProjectTables = NO_TABLES,
 ) -> Suggestion:  # fmt: skip
     """The maps, in format 2, that make the second sample of each pair from the first. Their names and those of the
-    lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus. Raises UnusableSample.
+    lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus. Rules may look values
+    up in the tables of the `project`. Raises UnusableSample.
 
     It reads and changes no project. It computes for up to some seconds, and cannot be called in an event loop."""
     make_codec, sources = open_codecs(registry, time_zone), [pair[0] for pair in pairs]
     source = read_side(sources, make_codec, is_wanted=False)
     wanted = read_side([pair[1] for pair in pairs], make_codec, is_wanted=True)
-    outline = find_outline(source, wanted, ZoneInfo(time_zone))
+    outline = find_outline(source, wanted, ZoneInfo(time_zone), project.tables)
     has_lists = any(isinstance(node, Each) for _, node in walk(outline))
     is_one_row = source.has_rows and not has_lists and all(len(tree["rows"]) == 1 for tree in source.trees)
     if is_one_row and source.format == "xlsx":  # its read step cannot count the rows
         outline = with_doubt(outline, "taken from the first row; further rows are left out")
-    trial = Trial(sources, wanted, registry, time_zone)
+    tables = list_used_tables(outline, project.tables)
+    taken = {*taken, *(table.name for table in tables if table.name != name)}
+    trial = Trial(sources, wanted, registry, time_zone, tables)
     for _ in range(_MAX_TRIALS):
         _require_rule(outline, source, wanted)
         writer = MapWriter(name, wanted.format, taken)
@@ -76,13 +85,20 @@ def suggest_maps(
         faults = _find_rules_at_fault(outline, outcome.faults) if outcome.results else outcome.faults
         if not faults and outcome.results:
             maps = "".join(f"{line.text}\n" for line in writer.lines)
+            maps += _write_tables(outline, project, has_offers=bool(writer.offers))
             count = len({without_lists(path) for path, node in walk(outline) if isinstance(node, (Rule, Gap))})
             return Suggestion(
                 maps=maps, steps=steps, marks=read_marks(maps), lookups=writer.offers, results=outcome.results,
-                field_count=count,
+                field_count=count, keys=find_route_keys(source),
             )  # fmt: skip
         outline = with_gaps(outline, faults)
     raise UnusableSample(f"no map is known that makes {wanted.name}: {next(iter(outcome.faults.values()))}")
+
+
+def _write_tables(outline: Node, project: ProjectTables, *, has_offers: bool) -> str:
+    """The lookups that must be declared. Where codes are still open, comments name the files that were not tried."""
+    sections = [f"\n{table.section}" for table in list_used_tables(outline, project.tables) if not table.is_declared]
+    return "".join([*sections, *(f"\n# {printable(reason)}\n" for reason in project.unread if has_offers)])
 
 
 def _attributes_option(source: Side, wanted: Side) -> dict[str, bool]:

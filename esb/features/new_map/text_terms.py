@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.expressions.conversions import round_half_up
 from esb.features.new_map.expression import Expression, Ref, compose, join, literal
+from esb.features.new_map.marks import describe_rival
 from esb.features.new_map.names import Name
 from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, single_of
 from esb.features.new_map.terms import Term, Wanted, fit
@@ -140,7 +141,7 @@ def list_parts(column: Column, wanted: Wanted) -> Iterator[Term]:
     fitting = [term for term in candidates if fit(term, wanted)]
     if fitting:
         is_sign_only = not any(sign.isalnum() for sign in whole.replace(part, "", 1))
-        doubt = "" if is_sign_only or not fitting[1:] else f"{_spell_call(fitting[1])} fits too"
+        doubt = "" if is_sign_only or not fitting[1:] else describe_rival(_spell_call(fitting[1]))
         is_code = whole.isalpha() and len(part) <= 3
         yield fitting[0].doubted(doubt or (f"{show(part)} can be a code, and no part of a text" if is_code else ""))
     yield from _list_removals(base, whole, part)

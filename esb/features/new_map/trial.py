@@ -15,12 +15,14 @@ from msgspec import Struct
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.model import BusSettings, Config, Defaults
+from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.toml.writer import format_value
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import ReplanResult, open_replanner
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError
 from esb.features.new_map.map_text import Line
+from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
 from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
 from esb.features.new_map.values import has_value, show
@@ -46,13 +48,21 @@ def open_codecs(registry: Registry, time_zone: str) -> MakeCodec:
 
 
 class Trial:
-    """Tries maps on the samples `sources`, whose results must be the trees of `wanted`."""
+    """Tries maps on the samples `sources`, whose results must be the trees of `wanted`. The maps may use `tables`."""
 
-    def __init__(self, sources: Sequence[Sample], wanted: Side, registry: Registry, time_zone: str) -> None:
+    def __init__(
+        self,
+        sources: Sequence[Sample],
+        wanted: Side,
+        registry: Registry,
+        time_zone: str,
+        tables: Sequence[CodeTable] = (),
+    ) -> None:
         self._sources = sources
         self._wanted = wanted
         self._registry = registry
         self._time_zone = time_zone
+        self._tables = tables
 
     def run(self, lines: Sequence[Line], steps: str) -> Outcome:
         """Raises UnusableSample for a failure that is not that of one rule."""
@@ -92,12 +102,15 @@ class Trial:
             f'[bus]\ntime_zone = {format_value(self._time_zone)}\n[defaults]\nowner = "trial"\n'
             f'[target.trial]\nmemory = "out"\n[route.trial]\nfrom = {{ memory = "in" }}\nto = ["trial"]\ndo = {steps}\n'
         )
-        return asyncio.run(self._plan(text))
+        return asyncio.run(self._plan(text + "".join(table.section for table in self._tables)))
 
     async def _plan(self, text: str) -> list[ReplanResult]:
         clock = SystemClock()
+        files = {f"{LOOKUPS_FOLDER}/{table.file.name}": table.file.data for table in self._tables}
         with TemporaryDirectory() as folder:
-            config = load(Path(folder, "routes.toml"), self._registry, text_overrides={"routes.toml": text})
+            config = load(
+                Path(folder, "routes.toml"), self._registry, text_overrides={"routes.toml": text}, new_lookups=files
+            )
             async with open_replanner(config, self._registry, clock, Watchdog(_TIME_LIMIT_S)) as replanner:
                 return [replanner.plan(example_message("trial", one.content, {}, clock.now())) for one in self._sources]
 

@@ -30,7 +30,7 @@ def typed(line: str) -> Result:
     return CliRunner().invoke(esb, line.split()[1:], prog_name="esb")
 
 
-def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_test_passes(file: Path) -> None:
+def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_test_shows_the_gap(file: Path) -> None:
     made = typed(NEW_MAP)
     assert made.exit_code == 0, made.output
     assert "route orders with 4 fields, 1 GUESS and 1 GAP" in made.output
@@ -41,14 +41,14 @@ def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_te
         for one in json.loads(checked.stdout)
     ]
     assert (checked.exit_code, found) == (0, [("W940", "via", "# GUE"), ("W940", "lines[].u", "# GAP")])
-    assert "1 passed" in typed("esb test").output
+    assert "fails until the gaps are closed" in made.output
+    tested = typed("esb test")
+    assert (tested.exit_code, 'expected "ST"' in tested.output) == (1, True), tested.output
     assert Path("in/orders").is_dir()
 
 
-def test_the_offered_lookup_gives_the_whole_wanted_sample(file: Path) -> None:
+def test_the_test_passes_as_soon_as_the_offered_lookup_closes_the_gap(file: Path) -> None:
     typed(NEW_MAP)
-    test = Path("tests/orders.toml")
-    test.write_text(test.read_text().replace("-without-gaps", ""))
     assert typed("esb test").exit_code == 1
     file.write_text(file.read_text().replace("# if it is a code: ", ""))
     assert Path("lookups/orders-u.csv").read_text() == "from,to\nPCE,ST\nKGM,KG\n"
@@ -63,6 +63,7 @@ def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
     assert file.read_text().startswith(before)
     assert "tests/orders-2.toml" in response["files"]
     assert [(mark["kind"], mark["path"]) for mark in response["marks"]] == [("GUESS", "via"), ("GAP", "lines[].u")]
+    file.write_text(file.read_text().replace("# if it is a code: ", ""))
     assert typed("esb test").exit_code == 0
 
 

@@ -193,6 +193,18 @@ async def test_a_suggestion_replaces_the_maps_and_keeps_source_target_and_own_st
         assert tried["outputs"][0]["differences"] == 2
 
 
+async def test_a_suggestion_uses_the_tables_on_disk_and_in_the_editor() -> None:
+    Path("lookups").mkdir()
+    Path("lookups/towns.csv").write_text("zip,town\n24103,Kiel\n01067,Dresden\n")
+    given = [sample('{"zip": "24103", "by": "7612345"}', wanted='{"town": "Kiel", "buyer": "D-2087"}', name="a.json")]
+    work = {"samples": given, "tables": {"buyers.csv": "gln,debtor\n7612345,D-2087\n"}}
+    text = (await run_new("suggest", **work))["text"]
+    assert all(rule in text for rule in ('lookup("towns", body.zip)', 'lookup("buyers", body.by)')), text
+    again = (await run_new("suggest", text, **work))["text"]
+    assert again.count("[lookup.") == 2
+    assert (await run_new(text=again, **work))["outputs"][0]["differences"] == 0
+
+
 async def test_a_sample_is_sent_once_and_one_over_the_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     assert await run(samples=[{"id": "first"}]) == {"lacks_data": True}
     assert await run(samples=[{**sample(), "id": "first"}]) == await run(samples=[{"id": "first"}])

@@ -16,6 +16,7 @@ from esb.config.toml import syntax
 from esb.config.toml.positions import Positions
 from esb.config.toml.writer import format_value
 from esb.errors import ConfigError
+from esb.features.new_map.project_tables import ProjectTables, read_tables
 from esb.features.new_map.samples import make_read_step, make_write_step, read_side
 from esb.features.new_map.suggestion import Sample, Suggestion, UnusableSample, detect_format, suggest_maps
 from esb.features.new_map.trial import open_codecs
@@ -101,8 +102,9 @@ async def suggest_text(job: Job, registry: Registry) -> Suggested:
     taken = {item.name for item in (*others, *remaining) if item.kind in ("map", "lookup")}
     taken |= {path.stem for path in Path(job.main_file).parent.glob(f"{LOOKUPS_FOLDER}/*")}
     suggestion = await asyncio.to_thread(
-        suggest_maps, names[0] if names else route, pairs, registry, time_zone=_find_zone(job), taken=taken
-    )
+        suggest_maps, names[0] if names else route, pairs, registry, time_zone=_find_zone(job), taken=taken,
+        project=_read_project_tables(job, (*others, *remaining)),
+    )  # fmt: skip
     rest = "".join(
         _with_steps(item.text, route, steps, suggestion) if item.key == f"route.{route}" else item.text
         for item in remaining
@@ -115,6 +117,18 @@ async def suggest_text(job: Job, registry: Registry) -> Suggested:
         for offer in suggestion.lookups
     }  # fmt: skip
     return {"text": f"{suggestion.maps}\n{rest.lstrip()}", "offers": offers}
+
+
+def _read_project_tables(job: Job, sections: Sequence[Section]) -> ProjectTables:
+    """The tables on disk and in the editor, with the lookups that these sections declare."""
+    lookups: dict[str, Any] = {}
+    for name in dict.fromkeys(item.name for item in sections if item.kind == "lookup"):
+        text = "\n".join(item.text for item in sections if (item.kind, item.name) == ("lookup", name))
+        try:
+            lookups |= syntax.parse(text, "")["lookup"]
+        except ConfigError:  # the trial shows the error, and the name stays taken
+            lookups[name] = None
+    return read_tables(Path(job.main_file).parent, lookups, job.work.tables)
 
 
 def _find_zone(job: Job) -> str:

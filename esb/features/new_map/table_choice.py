@@ -1,0 +1,101 @@
+"""Gives a field a lookup in a table of the project, where no other rule is proven."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from typing import Final
+
+from esb.features.new_map.expression import Expression, compose, field_step, literal, spell
+from esb.features.new_map.marks import describe_rival
+from esb.features.new_map.names import Name
+from esb.features.new_map.outline import Gap, Node, Rule, walk
+from esb.features.new_map.project_tables import CodeTable
+from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.terms import Term, Wanted, fit
+from esb.features.new_map.values import ABSENT, has_value, show, text_of, weigh_evidence
+from esb.message.value_rules import key_of
+
+_KEY_EVIDENCE: Final = 5
+_VALUE_EVIDENCE: Final = 4
+"""One row proves a lookup if its key and its value have so much evidence, as a partner's number has."""
+_ROWS_EVIDENCE: Final = 6
+"""The same for the keys and values of several rows together."""
+
+
+def prefer_table(node: Rule | Gap, wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> Rule | Gap:
+    """A lookup in the place of a gap or a guess, if a table gives all wanted values. A copy stays."""
+    if not tables or not wanted.filled or (isinstance(node, Rule) and not node.doubt):
+        return node
+    fitting = sorted(_list_fitting(wanted, scope, tables), key=lambda pair: _cost(pair[0], pair[1], wanted))
+    if not fitting or (isinstance(node, Rule) and any(_is_copy(column, wanted) for column in scope.columns)):
+        return node
+    (best, table), *others = fitting
+    rivals = [term.expression for term, _ in others if best.any_doubt or not term.sources[0].doubt]
+    rivals += [node.expression] if isinstance(node, Rule) and node.constant is ABSENT else []
+    doubt = describe_rival(spell(rivals[0])) if rivals else best.any_doubt or _describe_chance(best, table, wanted)
+    return Rule(_write_rule(best, table, wanted), doubt)
+
+
+def list_used_tables(outline: Node, tables: Sequence[CodeTable]) -> list[CodeTable]:
+    """The lookups that the rules call, each once."""
+    parts = {part for _, node in walk(outline) if isinstance(node, Rule) for part in node.expression}
+    return list({table.name: table for table in tables if _begin_call(table) in parts}.values())
+
+
+def _write_rule(term: Term, table: CodeTable, wanted: Wanted) -> Expression:
+    """`optional()` around a lookup would also leave the field out for a code that the table lacks."""
+    if term.expression[0] != "optional(":
+        return term.expression
+    [column] = term.sources
+    call = _make_term(column, table, wanted).expression
+    return compose("has({}) ? optional.of({}) : optional.none()", column.expression, call)
+
+
+def _begin_call(table: CodeTable) -> str:
+    return f"lookup({literal(table.name)}, "
+
+
+def _list_fitting(wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> Iterator[tuple[Term, CodeTable]]:
+    values, case = set(map(key_of, wanted.distinct)), wanted.probes[0]
+    for table in tables:
+        if all(value in table.file.texts[table.value] for value in values):
+            for column in scope.columns:
+                is_key = not column.is_derived and has_value(column.values[case])
+                if is_key and (term := fit(_make_term(column, table, wanted), wanted)):
+                    yield term, table
+
+
+def _make_term(column: Column, table: CodeTable, wanted: Wanted) -> Term:
+    field = field_step(table.value, "") if table.gives_row else ""
+    call = compose("{}{}){}", _begin_call(table), column.expression, field)
+    term = Term(expression=call, sources=(column,), compute=table.find, keeps_missing=False)
+    is_text = table.file.options.get("types", {}).get(table.value, "text") == "text"
+    if is_text and wanted.needs_number:
+        return term.then("decimal({})", Decimal)
+    if is_text and isinstance(wanted.distinct[0], bool):
+        return term.then("bool({})", lambda text: {"true": True, "false": False}.get(text.lower()))
+    return term.then("string({})", text_of) if wanted.needs_text and not is_text else term
+
+
+def _cost(term: Term, table: CodeTable, wanted: Wanted) -> float:
+    likeness = term.sources[0].name.likeness(Name([table.key], "")) + wanted.name.likeness(Name([table.value], ""))
+    return term.total_cost + 3 * bool(term.any_doubt) - likeness - table.is_declared
+
+
+def _is_copy(column: Column, wanted: Wanted) -> bool:
+    return not column.doubt and fit(Term.of(column), wanted) is not None
+
+
+def _describe_chance(term: Term, table: CodeTable, wanted: Wanted) -> str:
+    """Why the rows that the samples use do not prove the lookup; "" if they do."""
+    keys = [key for case in wanted.probes if has_value(key := term.sources[0].values[case])]
+    of_keys, of_values = weigh_evidence(keys), weigh_evidence(wanted.distinct)
+    if len(keys) > 1:
+        is_proven = of_keys + of_values >= _ROWS_EVIDENCE
+    else:  # a value that many rows have can be a constant
+        value = table.find(keys[0])
+        is_rare = sum(row[table.value] == value for row in table.file.rows) == 1
+        is_proven = is_rare and of_keys >= _KEY_EVIDENCE and of_values >= _VALUE_EVIDENCE
+    row = f"{table.file.name} has {show(table.find(keys[0]))} for {show(keys[0])}"
+    return "" if is_proven else f"{row}, but that can be chance"
