@@ -492,6 +492,10 @@ def test_the_page_of_editors(reader: Reader) -> None:
     assert "routes.toml" in (reader.folder / "routes.schema.json").read_text()
 
 
+def test_the_page_of_the_workbench(reader: Reader) -> None:
+    walk(DOCS / "tasks" / "workbench.md", reader, {})
+
+
 def test_the_page_of_environments(reader: Reader) -> None:
     walk(DOCS / "tasks" / "environments.md", reader, {})
 
