@@ -27,11 +27,11 @@ def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
     if len(wanted.distinct) == 1 and not any(_is_named_alike(column, wanted) for column in columns[:1]):
         return []
     template = "decimal({})" if wanted.needs_number else "bool({})" if isinstance(wanted.distinct[0], bool) else "{}"
-    template = template if len(wanted.filled) == len(wanted.values) else f"optional({template})"
+    is_optional = len(wanted.filled) < len(wanted.values)
     found = []
     for column in columns:
         if not column.doubt and (rows := _find_rows(column, wanted)):
-            found.append(CodeSource(column.expression, rows, template))
+            found.append(CodeSource(column.expression, rows, template, is_optional))
             if len(found) == _MAX_SOURCES:
                 break
     return found

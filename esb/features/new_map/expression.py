@@ -51,6 +51,11 @@ def compose(template: str, *arguments: Expression | Ref | str) -> Expression:
     return tuple(part for part in parts if part != "")
 
 
+def if_present(key: Expression, call: Expression) -> Expression:
+    """A lookup that leaves its field out if the key has no value. `optional()` would do so for a missing row too."""
+    return compose("has({}) ? optional.of({}) : optional.none()", key, call)
+
+
 def join(separator: str, expressions: list[Expression]) -> Expression:
     return compose(separator.join(["{}"] * len(expressions)), *expressions)
 

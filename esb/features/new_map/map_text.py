@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.toml.writer import format_key, format_value
-from esb.features.new_map.expression import Expression, Ref, compose, literal, refs_of, with_variables
+from esb.features.new_map.expression import Expression, Ref, compose, if_present, literal, refs_of, with_variables
 from esb.features.new_map.marks import Mark, MarkKind
 from esb.features.new_map.named_values import Names
 from esb.features.new_map.names import local_name, singular
@@ -128,7 +128,7 @@ class MapWriter:
         keys = []
         for code in codes:
             call = compose(code.template, compose("lookup({}, {})", literal(name), code.expression))
-            rule = _format_expression(names.write(call))
+            rule = _format_expression(names.write(if_present(code.expression, call) if code.is_optional else call))
             rule = f"{key} = {rule}" if key else rule
             keys.append(LookupKey(names.write(code.expression), rule, code.rows, _format_rows(code.rows)))
         section = f'[lookup.{name}]\ncsv = "{name}.csv"\nkey = "from"\nvalue = "to"\n'

@@ -15,11 +15,12 @@ from esb.features.new_map.values import ABSENT
 
 class CodeSource(Struct, frozen=True):
     """A field that may be the key of a lookup table, with the wanted value for each of its values. `template` is the
-    rule, with `{}` for the call of `lookup`."""
+    rule, with `{}` for the call of `lookup`. If it `is_optional`, the field is left out with its key."""
 
     expression: Expression
     rows: Sequence[tuple[str, str]]
     template: str = "{}"
+    is_optional: bool = False
 
 
 class Rule(Struct, frozen=True):

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Final
 
-from esb.features.new_map.expression import Expression, compose, field_step, literal, spell
+from esb.features.new_map.expression import Expression, compose, field_step, if_present, literal, spell
 from esb.features.new_map.marks import describe_rival
 from esb.features.new_map.names import Name
 from esb.features.new_map.outline import Gap, Node, Rule, walk
@@ -44,12 +44,10 @@ def list_used_tables(outline: Node, tables: Sequence[CodeTable]) -> list[CodeTab
 
 
 def _write_rule(term: Term, table: CodeTable, wanted: Wanted) -> Expression:
-    """`optional()` around a lookup would also leave the field out for a code that the table lacks."""
     if term.expression[0] != "optional(":
         return term.expression
     [column] = term.sources
-    call = _make_term(column, table, wanted).expression
-    return compose("has({}) ? optional.of({}) : optional.none()", column.expression, call)
+    return if_present(column.expression, _make_term(column, table, wanted).expression)
 
 
 def _begin_call(table: CodeTable) -> str:

@@ -96,10 +96,13 @@ def test_a_copy_stays_a_copy() -> None:
     assert "sku = 'item.S'" in Path("routes.toml").read_text()
 
 
-def test_a_field_that_may_be_missing_still_needs_its_row() -> None:
+@pytest.mark.parametrize("tables", [{"units.csv": UNITS}, {}], ids=["existing", "offered"])
+def test_a_field_that_may_be_missing_still_needs_its_row(tables: dict) -> None:
     source = ORDER.replace("</O>", "<L><S>ZZ-377</S></L></O>")
     wanted = WANTED.replace("]", ', {"sku": "ZZ-377"}]')
-    assert new_map({"units.csv": UNITS, "buyers.csv": BUYERS}, source=source, wanted=wanted) == {}
+    new_map({"buyers.csv": BUYERS, **tables}, source=source, wanted=wanted)
+    Path("routes.toml").write_text(Path("routes.toml").read_text().replace("# if it is a code: ", ""))
+    assert typed("esb test").exit_code == 0
     assert 'has no row "BOX"' in send(source.replace("PCE", "BOX"))["reason"]
 
 
