@@ -59,7 +59,7 @@ class TableFile:
         try:
             return CsvFile(Path(self.name), form, diagnostics, form.decimal, form.key_columns, data=self.data)
         except DecodeError as error:
-            if error.code != "M213" or "encoding" in self.options:
+            if error.code != "M213" or "encoding" in self.options or b"\0" in self.data:
                 raise
         self.options["encoding"] = "windows-1252"
         return self._read(key, diagnostics)

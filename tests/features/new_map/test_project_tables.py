@@ -113,6 +113,11 @@ def test_a_table_that_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -
     assert "# lookups/buyers.csv was not tried: it has over" in Path("routes.toml").read_text()
 
 
+def test_a_nul_character_is_not_taken_for_another_encoding() -> None:
+    [reason] = project_tables.read_tables(Path(), {}, {"units.csv": "code,name\nPCE,Stü\0ck\n"}).unread
+    assert "a NUL character" in reason
+
+
 def test_a_guess_says_that_its_alternative_is_not_the_written_rule() -> None:
     [mark] = suggest((("json", '{"a":"Dresden","b":"Dresden"}'), ("json", '{"c":"Dresden"}'))).marks
     assert mark.reason == "the written rule fits the samples, but so does another one: body.b"
