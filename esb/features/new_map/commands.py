@@ -112,7 +112,7 @@ def _read_sample(path: Path) -> Sample:
 def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes], inbox: Path) -> None:
     """Writes the configuration last, and only if it is valid. Otherwise the new files are removed again."""
     others = [path for path in files if path != config.file]
-    texts = {**config.file_texts, config.file.name: files[config.file].decode()}
+    texts = {**config.file_texts, config.file.name: files[config.file].decode("utf-8-sig")}
     try:
         for path in others:
             path.parent.mkdir(parents=True, exist_ok=True)

@@ -184,7 +184,8 @@ class DateTerms:
         term = reading.then("formatDate({}, {})", write, ", ".join(map(literal, [form[0], *options])))
         if form[0] == "%Y-%m-%d" and is_day and wanted.side.format != "hl7":
             term = replace(term, expression=reading.expression)
-        term = replace(term, needs=5 if form[0] in _PARTS and form[0].replace("%", "").isalpha() else 2)
+        is_short = form[0] in _PARTS and form[0].replace("%", "").isalpha() and not wanted.name.has("year", "jahr")
+        term = replace(term, needs=5 if is_short else 2)
         return term.then("int({})", int) if wanted.needs_number else term
 
     def _doubt_zone(self, reading: Term, rivals: Sequence[Term], wanted: Wanted) -> str:

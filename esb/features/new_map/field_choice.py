@@ -17,7 +17,7 @@ from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms
 from esb.features.new_map.expression import compose, literal, spell
 from esb.features.new_map.marks import describe_rival
-from esb.features.new_map.names import OFTEN_MISSING, is_further_line, is_line_name
+from esb.features.new_map.names import OFTEN_MISSING, is_further_line, is_line_name, local_name
 from esb.features.new_map.outline import Gap, Rule
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit, with_default
@@ -26,6 +26,7 @@ from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of
 _MAX_RELATED: Final = 60
 _DOUBT_COST: Final = 1.5
 _NAME_WEIGHT: Final = 1.5
+_IDENTIFIERS: Final = ("id", "article", "order", "position", "currency", "unit", "date")
 _MONEY: Final = ("amount", "price", "value")
 
 
@@ -64,8 +65,13 @@ class FieldChooser:
         if not fitting:
             return self._choose_constant(wanted)
         best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
-        if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
-            best = with_default(best, ABSENT)
+        if best.is_guarded or wanted.path[-1:] == ("[]",):
+            return Rule(best.expression, doubt)
+        if self._may_be_missing(best, wanted):
+            best = with_default(best, _choose_default(wanted))
+        elif empty := self._find_empty_namesake(best, wanted):
+            best = with_default(best, None if wanted.side.has_types else ABSENT)
+            doubt = doubt or f"{empty.text} is empty, and the samples do not show what an empty text becomes"
         return Rule(best.expression, doubt)
 
     def _find_related(self, wanted: Wanted) -> list[Column]:
@@ -128,7 +134,8 @@ class FieldChooser:
             for column in best.sources:
                 if twin := self._find_twin(column, best, wanted):
                     return f"{twin.text} has the same value as {column.text}"
-        if wanted.evidence < best.needs - (0 if not _resembles(best, wanted) else 3 if best.needs <= 3 else 2):
+        needs = best.needs - (0 if not _resembles(best, wanted) else 3 if best.needs <= 3 else 2)
+        if wanted.evidence < needs and not _is_clear_copy(best, wanted):
             return f"{show(wanted.distinct[0])} can be equal by chance"
         return self._neutral_operand([best], wanted)
 
@@ -164,14 +171,40 @@ class FieldChooser:
         names = term.sources[0].name.own | wanted.name.own
         is_field = len(term.sources) == 1 and not term.sources[0].is_derived and term.keeps_missing
         keys, source = term.sources[0].keys, self._scope.source
-        if not is_field or (term.is_copy and source.has_rows):
+        if len(term.sources) == 1 and not term.takes_blanks and self._is_spare_cell(term, wanted):
+            return True
+        if not is_field:
             return False
+        if term.is_copy and source.has_rows:
+            is_rare = not names.isdisjoint(OFTEN_MISSING) or not wanted.name.spelled.isdisjoint(("ean", "gtin"))
+            return is_rare and wanted.side.format == "xml" and "" not in wanted.side.blanks
         if source.format == "hl7":  # an empty field is absent there. The identifiers of a segment are its first fields
             is_early = int(next((key for key in keys if key.isdigit()), 0)) <= 4
             return keys[0] != "MSH" and not (is_early and names & {"id", "qualifier"})
         if wanted.side.has_rows and "id" not in names and self._is_beside_null(term.sources[0]):
             return True
         return not names.isdisjoint(OFTEN_MISSING) or any(map(is_further_line, keys[-1:]))
+
+    def _is_spare_cell(self, term: Term, wanted: Wanted) -> bool:
+        """Whether a field is a cell that a row can do without, and the wanted side shows how it is written then."""
+        column, has_rows = term.sources[0], self._scope.source.has_rows
+        is_figure = all(number_of(value) is not None for value in _plain(wanted))
+        vital = (*_IDENTIFIERS, *(("amount", "price", "quantity") if is_figure else ()))
+        is_flag = texts.find_truths(wanted.distinct) is not None
+        is_own = not column.is_derived and column.cost < 0.5 and self._scope.source.format != "hl7"
+        if not is_own or is_flag or column.name.has(*vital) or wanted.name.has(*vital):
+            return False
+        if wanted.side.has_rows or _is_xml_cell(wanted):
+            return not has_rows and term.keeps_missing
+        return has_rows and bool(wanted.side.blanks) and not (term.is_copy and "" in wanted.side.blanks)
+
+    def _find_empty_namesake(self, term: Term, wanted: Wanted) -> Column | None:
+        """An empty text with the name of a copied one, if no wanted sample shows a field without a value."""
+        if not term.is_copy or wanted.side.blanks or wanted.side.format not in ("json", "xml"):
+            return None
+        own = term.sources[0]
+        namesakes = (one for one in self._scope.columns if one.keys[-1:] == own.keys[-1:] and one.keys != own.keys)
+        return next((one for one in namesakes if one.values[wanted.probes[0]] == ""), None)
 
     def _is_beside_null(self, column: Column) -> bool:
         """Whether the field is in an object beside a field with null. That object can be null too."""
@@ -220,8 +253,27 @@ class FieldChooser:
         return Rule((literal(blank),), "it is empty in the samples, so taken for a constant", blank)
 
 
+def _choose_default(wanted: Wanted) -> object:
+    """The field without a value, as the wanted samples write other such fields."""
+    blank = "" if _is_xml_cell(wanted) else next(iter(wanted.side.blanks), ABSENT)
+    return None if blank == "" and wanted.side.has_types and not wanted.needs_text else blank
+
+
+def _is_xml_cell(wanted: Wanted) -> bool:
+    """Whether the field is in a `Row` of XML, which has all its elements as a table does."""
+    is_in_row = [local_name(key).lower() for key in wanted.path[-3:-1]] == ["row", "[]"]
+    return wanted.side.format == "xml" and is_in_row and ABSENT not in wanted.side.blanks
+
+
 def _plain(wanted: Wanted) -> Iterator[object]:
     return (value.replace(",", "") if isinstance(value, str) else value for value in wanted.distinct)
+
+
+def _is_clear_copy(term: Term, wanted: Wanted) -> bool:
+    """Whether a term copies a code such as 1000, whose zeros weigh little, or a count that differs between items."""
+    if term.sources[0].is_derived:
+        return term.is_copy and term.sources[0].name.has("quantity") and len(wanted.distinct) > 1
+    return term.is_copy and all(isinstance(one, str) and one.isdigit() and len(one) > 3 for one in wanted.distinct)
 
 
 def _is_written_position(term: Term) -> bool:

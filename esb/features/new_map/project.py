@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, count
 from pathlib import Path
@@ -46,7 +47,9 @@ def list_files(
         *(offer.section for offer in suggestion.lookups),
     ]
     added = "\n\n" + "\n".join(sections)
-    files = {config.file: (old.rstrip() + (added.replace("\n", "\r\n") if "\r\n" in old else added)).encode()}
+    text = old.rstrip() + (added.replace("\n", "\r\n") if "\r\n" in old else added)
+    has_bom = config.file.exists() and config.file.read_bytes().startswith(BOM_UTF8)
+    files = {config.file: text.encode("utf-8-sig" if has_bom else "utf-8")}
     files |= {folder / "lookups" / offer.file: offer.keys[0].csv.encode() for offer in suggestion.lookups}
     files |= {folder / "tests" / path: content for path, content in _list_tests(name, target, tests, pairs)}
     return files

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import codecs
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import PurePath
 from typing import Any, Final
 
@@ -14,7 +16,7 @@ from msgspec import Struct
 from esb.config.sections.csv_file import find_delimiter
 from esb.errors import EsbError
 from esb.expressions.file_numbers import Mark
-from esb.features.new_map.values import PLAIN_NUMBER, find_decimal_mark, has_value, is_number, leaves_of
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, find_decimal_mark, has_value, is_number, leaves_of
 from esb.message.encoding_advice import is_plausible
 from esb.plugin.codecs import Codec
 
@@ -43,7 +45,7 @@ class Sample(Struct, frozen=True):
     name: str = "the sample"
 
 
-class Side(Struct, frozen=True, kw_only=True):
+class Side(Struct, frozen=True, kw_only=True, dict=True):
     """The samples of the senders, or those of the receiver. `options` are those with which they were read."""
 
     format: str
@@ -66,10 +68,26 @@ class Side(Struct, frozen=True, kw_only=True):
         """Whether a list of one item looks like a single value."""
         return self.format in ("xml", "hl7")
 
+    @cached_property
+    def blanks(self) -> Sequence[Any]:
+        """The ways in which JSON or XML samples write a field without a value, the most frequent first."""
+        found = Counter(_list_blanks(self.trees) if self.format in ("json", "xml") else ())
+        return [blank for blank, _ in found.most_common()]
+
     @property
     def text_key(self) -> str:
         """The key that has the value of a field if that field has parts too."""
         return "#text" if self.format == "xml" else "1" if self.format == "hl7" else ""
+
+
+def _list_blanks(nodes: Sequence[Any]) -> Iterator[Any]:
+    """Null, "" and ABSENT, for each field that has no value in one of the nodes. These are nodes of the same path."""
+    nodes = [item for node in nodes for item in (node[:200] if isinstance(node, list) else [node])]
+    objects = [node for node in nodes if isinstance(node, dict)]
+    if not objects:
+        yield from dict.fromkeys(node for node in nodes if node in (None, "", ABSENT))
+    for key in dict.fromkeys(key for node in objects for key in node):
+        yield from _list_blanks([node.get(key, ABSENT) for node in objects])
 
 
 def detect_format(name: str, content: bytes) -> str:

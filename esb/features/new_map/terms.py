@@ -61,9 +61,12 @@ class Wanted:
         return all(map(is_number, self.distinct))
 
     def has_fixed_places(self, source: Side, column: Column) -> bool:
-        """Whether the field is a text with two places, which a cell of a workbook and a sum have only by chance."""
+        """Whether the field is a text with two places, which a cell of a workbook, a sum and an amount in JSON have
+        only by chance."""
         is_amount = all(isinstance(one, str) and _AMOUNT.fullmatch(one) for one in self.distinct)
-        return is_amount and (source.format == "xlsx" or column.is_derived)
+        is_money = source.has_types and self.name.has("amount", "price", "charge")
+        is_money = is_money and is_number(column.values[self.probes[0]])
+        return is_amount and (source.format == "xlsx" or column.is_derived or is_money)
 
     def is_met(self, case: int, result: Any, *, is_copy: bool = False) -> bool:
         """Whether a result is written as the value of a case."""

@@ -64,9 +64,7 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     if words is None or results is None or column.is_derived:
         return
     is_bool = any(isinstance(value, bool) for value in scope.probe(column))
-    test = column.expression if is_bool else compose("{} == {}", column.expression, literal(words[0]))
-    if words[0] == "true" and not is_bool:  # it reads 1 and True too, and refuses other texts
-        test = compose("bool({})", column.expression)
+    test = column.expression if is_bool else compose("bool({})", column.expression)
     is_plain = results[0] == "true" and not wanted.needs_text
     values: tuple[Any, ...] = (True, False) if is_plain else results
     values = tuple(map(int, values)) if wanted.needs_number else values
@@ -74,8 +72,11 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     for is_negated in (False, True):
         yes, no = reversed(values) if is_negated else values
         expression = compose("{} ? {} : {}", test, literal(yes), literal(no))
-        if is_plain:
-            expression = compose("!{}" if is_bool else "!({})", test) if is_negated else test
+        if words[0] != "true":  # a comparison would take each unknown text for the second word
+            codes = f"{literal(words[0])}: {literal(yes)}, {literal(words[1])}: {literal(no)}"
+            expression = compose("translate({}, {})", column.expression, f"{{{codes}}}")
+        elif is_plain:
+            expression = compose("!{}", test) if is_negated else test
         is_supported = column.name.resembles(wanted.name) or len(wanted.filled) > 3
         if is_negated and not is_supported:
             doubt = f"taken for the opposite of {column.text}"

@@ -55,6 +55,13 @@ def test_the_test_passes_as_soon_as_the_offered_lookup_closes_the_gap(file: Path
     assert typed("esb test").exit_code == 0
 
 
+def test_a_project_keeps_its_byte_order_mark(file: Path) -> None:
+    file.write_text(PROJECT, "utf-8-sig")
+    before = file.read_bytes()
+    assert typed(NEW_MAP).exit_code == 0
+    assert file.read_bytes().startswith(before)
+
+
 def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
     file.write_text(PROJECT + "[target.orders-out]\nmemory = 'a'\n[map.orders]\na = 1\n")
     before = file.read_text()

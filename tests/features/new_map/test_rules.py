@@ -133,7 +133,22 @@ OTHER_SHAPES = {
     "a time of HL7 has another precision": (f"{MSH}PID|1||4839\r", '{"at":"2026-03-17T10:15:00+01:00"}', MSH.replace("101500", "1015+0000") + "PID|1||4\r", '{"at":"2026-03-17T11:15:00+01:00"}', ""),
 }  # fmt: skip
 
-CASES = INFERENCE | COINCIDENCES | RULES | OTHER_SHAPES
+# The second document lacks a value that the sample has, or writes it in another way.
+OTHER_VALUES = {
+    "a cell can be empty": ('[{"sku":"A7","brand":"Lux"},{"sku":"B8","brand":"Eco"}]', "sku,brand\nA7,Lux\nB8,Eco\n", '[{"sku":"C"}]', "sku,brand\nC,\n", ""),
+    "a row of XML has all its cells": ('[{"sku":"A7","until":"2026-09-30"},{"sku":"B8","until":"2026-10-14"}]', "<s><Row><sku>A7</sku><until>20260930</until></Row><Row><sku>B8</sku><until>20261014</until></Row></s>", '[{"sku":"C"}]', "<s><Row><sku>C</sku><until/></Row></s>", ""),
+    "an empty cell becomes null as another one does": ("id,fax,boss,limit\nA7,,Ann,500\nB8,0431,Bob,1250\n", '[{"id":"A7","fax":null,"boss":"Ann","limit":500},{"id":"B8","fax":"0431","boss":"Bob","limit":1250}]', "id,fax,boss,limit\nC,,,\n", '[{"id":"C","fax":null,"boss":null,"limit":null}]', ""),
+    "an empty cell is left out as another one is": ("id,fax,boss\nA7,,Ann\nB8,0431,Bob\n", '[{"id":"A7","boss":"Ann"},{"id":"B8","fax":"0431","boss":"Bob"}]', "id,fax,boss\nC,,\n", '[{"id":"C"}]', ""),
+    "a missing note becomes null as another field does": ('{"id":"A771","to":null,"note":"ring twice"}', '{"id":"A771","to":null,"note":"ring twice"}', '{"id":"B","to":null}', '{"id":"B","to":null,"note":null}', "to"),
+    "an empty barcode gives no element": ("id,EAN\nA7,4012345000016\nB8,4012345000023\n", "<c><Item><id>A7</id><Gtin>4012345000016</Gtin></Item><Item><id>B8</id><Gtin>4012345000023</Gtin></Item></c>", "id,EAN\nC,\n", "<c><Item><id>C</id></Item></c>", ""),
+    "a text that is empty elsewhere is a guess": ('{"bill":{"firm":"Doe Ltd"},"ship":{"firm":""}}', '{"firm":"Doe Ltd"}', '{"bill":{"firm":""},"ship":{"firm":""}}', '{"firm":null}', "firm"),
+    "an amount keeps two places": ('[{"sku":"A7","price":19.99},{"sku":"B8","price":4.25}]', "sku,price\nA7,19.99\nB8,4.25\n", '[{"sku":"C","price":5.5}]', "sku,price\nC,5.50\n", ""),
+    "a code with zeros is no chance": ('{"firm":"1000","n":"A771"}', '{"site":"1000"}', '{"firm":"20","n":"B"}', '{"site":"20"}', ""),
+    "a year has its name": ('{"d":"14.03.2026"}', '{"year":2026}', '{"d":"02.01.2027"}', '{"year":2027}', ""),
+    "a cross is a flag": ("id,vip\nA7,X\nB8,\n", '[{"id":"A7","vip":true},{"id":"B8","vip":false}]', "id,vip\nC,\n", '[{"id":"C","vip":false}]', ""),
+}  # fmt: skip
+
+CASES = INFERENCE | COINCIDENCES | RULES | OTHER_SHAPES | OTHER_VALUES
 
 
 def document(text: str) -> tuple[str, str]:
@@ -223,6 +238,19 @@ def test_a_second_record_is_refused_where_the_map_reads_one(source: str, wanted:
     suggestion = suggest((document(source), document(wanted)))
     with pytest.raises(AssertionError, match=reason):
         apply(suggestion, document(other))
+
+
+def test_a_flag_refuses_a_third_text() -> None:
+    wanted = '[{"id":"A7","vip":true},{"id":"B8","vip":false}]'
+    suggestion = suggest((document("id,vip\nA7,Y\nB8,N\n"), document(wanted)))
+    with pytest.raises(AssertionError, match="maybe"):
+        apply(suggestion, document("id,vip\nC,maybe\n"))
+
+
+def test_a_table_still_needs_its_identifiers_and_amounts() -> None:
+    source = '[{"sku":"A7","qty":47,"brand":"Lux"},{"sku":"B8","qty":81,"brand":"Eco"}]'
+    suggestion = suggest((document(source), document("sku,qty,brand\nA7,47,Lux\nB8,81,Eco\n")))
+    assert "sku = 'item.sku'\nqty = 'item.qty'\nbrand = 'optional(item.brand)'" in suggestion.maps
 
 
 def test_the_only_row_of_a_workbook_is_a_guess() -> None:
