@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import to_builtins
@@ -28,6 +28,9 @@ from esb.features.new_map.samples import MAX_SAMPLE_BYTES, Sample, UnusableSampl
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.registry import Registry, load_plugins
 from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.features.new_map.suggestion import Suggestion
 
 _SHOWN_MARKS: Final = 12
 _SAMPLE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -77,7 +80,7 @@ def new_map(name: str, sources: Sequence[Path], results: Sequence[Path], file: P
         "file": str(config.file), "route": name, "files": list(map(str, files)), "fields": suggestion.field_count,
         "marks": to_builtins(marks), "lookups": to_builtins(suggestion.lookups),
     }  # fmt: skip
-    print_response(response, as_json, lambda _: _print_summary(response, marks))
+    print_response(response, as_json, lambda _: _print_summary(config.file, name, suggestion, marks))
     for reason in tables.unread if marks else ():
         print_line(printable(reason), err=True)
     if any(mark.kind == "GAP" for mark in marks):
@@ -128,13 +131,13 @@ def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes]
         raise CommandError(f"{error}\nnothing was written", 2) from error
 
 
-def _print_summary(response: Mapping[str, Any], marks: Sequence[Mark]) -> None:
+def _print_summary(file: Path, route: str, suggestion: Suggestion, marks: Sequence[Mark]) -> None:
     kinds = Counter(mark.kind for mark in marks)
     state = f"{kinds['GUESS']} GUESS and {kinds['GAP']} GAP" if marks else "all proven by the samples"
-    print_line(f"{response['file']}: route {response['route']} with {counted(response['fields'], 'field')}, {state}")
+    print_line(f"{file}: route {route} with {counted(suggestion.field_count, 'field')}, {state}")
     for mark in marks[:_SHOWN_MARKS]:
         print_line(f"  line {mark.line}: {mark.comment.removeprefix('# ')}")
     if len(marks) > _SHOWN_MARKS:
         print_line(f"  and {len(marks) - _SHOWN_MARKS} more")
-    for offer in response["lookups"]:
-        print_line(printable(f"offered: lookups/{offer['file']} for {offer['path']}, by {offer['keys'][0]['source']}"))
+    for offer in suggestion.lookups:
+        print_line(printable(f"offered: lookups/{offer.file} for {offer.path}, by {offer.keys[0].source}"))

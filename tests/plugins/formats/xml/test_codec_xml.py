@@ -371,7 +371,7 @@ def test_a_namespace_as_an_attribute_is_answered_with_the_option(key: str) -> No
 
 
 def test_two_roots_are_named() -> None:
-    with pytest.raises(EncodeError, match='would stand "a", "b"; write root = "NAME"'):
+    with pytest.raises(EncodeError, match='would have "a", "b"; write root = "NAME"'):
         xml_codec().encode({"a": 1, "b": 2})
 
 
