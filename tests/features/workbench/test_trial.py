@@ -229,3 +229,18 @@ def test_each_function_has_a_line_of_help() -> None:
     names = {item["name"].rpartition(".")[2] for item in list_functions()}
     wanted = {name.rpartition(".")[2] for name in SHIPPED_FUNCTIONS if name[0].isalpha()} | {"date", "filter", "lookup"}
     assert wanted - names <= {"in", "none"}
+
+
+@pytest.mark.parametrize(
+    ("namespaces", "names"),
+    [
+        ('default = "urn:a", b = "urn:b"', ["R", "@b:id", "b:No", "Text"]),
+        ('a = "urn:a", b = "urn:b"', ["a:R", "@b:id", "b:No", "a:Text"]),
+        ('default = "urn:a"', ["R", "@{urn:b}id", "No", "@xmlns", "#text", "Text"]),
+    ],
+)
+async def test_missing_fields_of_xml_have_the_names_that_the_map_must_write(namespaces: str, names: list[str]) -> None:
+    wanted = '<R xmlns="urn:a" xmlns:x="urn:b" x:id="1"><x:No>2</x:No><Text>3</Text></R>'
+    text = TEXT.replace('write = "json"', f'write = "xml", root = "Other", namespaces = {{ {namespaces} }}')
+    tried = await run(text=text, samples=[sample(wanted=wanted)])
+    assert [row[1] for row in tried["outputs"][0]["rows"] if row[3] == "missing"] == names

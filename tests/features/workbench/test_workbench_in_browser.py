@@ -86,6 +86,21 @@ async def break_the_test_and_suggest_again(tab: Page) -> None:
     await expect(message.locator(".ok")).to_contain_text("Saved routes.toml. Next")
 
 
+async def click_fields_of_xml_with_namespaces(tab: Page) -> None:
+    line = "<c:Line><Art>{}</Art></c:Line>"
+    wanted = f'<Note xmlns="urn:n" xmlns:c="urn:c" c:no="R-2041">{line.format("OAK-20")}{line.format("GLUE-5")}</Note>'
+    await tab.goto("/ui/workbench?route=notes")
+    await settle(tab)
+    await choose_file(tab, "File of a sample", "invoice.xml", INVOICE)
+    await choose_file(tab, "File of the wanted result", "note.xml", wanted)
+    for missing, field in (("@c:no", "@no"), ("c:Line", "Position"), ("Art", "Article")):
+        await settle(tab)
+        await row(tab, "result", missing).click()
+        await row(tab, "fields", field).click()
+    await expect(tab.locator("#verdict")).to_contain_text("as wanted")
+    await settle(tab, "namespaces")
+
+
 async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser: Browser, tmp_path: Path) -> None:
     file = tmp_path / "routes.toml"
     (tmp_path / "lookups").mkdir()
@@ -131,6 +146,7 @@ async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser:
         await press(tab, "Keep as a test")
         await expect(tab.locator("#message")).to_contain_text("Saved routes.toml, 1 lookup, and 1 test")
         await break_the_test_and_suggest_again(tab)
+        await click_fields_of_xml_with_namespaces(tab)
 
     registry = load_plugins()
     config = load(file, registry, include_tests=True)

@@ -408,6 +408,7 @@ function goToField(row) {
 function goToPath(path, isMissing = true) {
   const map = chosenOutput()?.map || outline.uses.find((use) => !use.within)?.map;
   if (!outline.find("map", map)) return;
+  if (/^@(xmlns$|\{)/.test(path.at(-1))) return announce("info", 'A namespace is no field of a map. Give the step write namespaces = { default = "urn:…", PREFIX = "urn:…" }.');
   showTable("");
   const { entry, map: owner, names, hasItems } = paths.locateResult(outline, map, path);
   if (entry) return editor.select(entry.valueStart + (entry.written ? 1 : 0), entry.valueStart + (entry.written ? entry.written.length - 1 : 0));

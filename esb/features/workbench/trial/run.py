@@ -31,8 +31,10 @@ from esb.features.workbench.trial.result_view import MAX_ROWS, RowWriter, format
 from esb.features.workbench.trial.sample_tree import describe_tree
 from esb.features.workbench.trial.services import TrialServices
 from esb.features.workbench.trial.suggesting import is_new, write_starter
+from esb.features.workbench.trial.xml_names import add_prefixes, find_prefixes
 from esb.message.comparison import Difference, DocumentFormat, compare_trees, read_document
 from esb.message.message import Message
+from esb.message.tree_rules import TreeRules
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
 
@@ -153,7 +155,8 @@ class _TrialView:
 
     def describe(self) -> Tried:
         outputs = [self._describe_output(target, item) for target, item in self._delivered.items()]
-        errors, wanted = self._trial.services.errors, next(iter(self._wanted.values()), None)
+        named = (self._name_as_map(tree, to, self._delivered[to].format) for to, tree in self._wanted.items())
+        errors, wanted = self._trial.services.errors, next(named, None)
         self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place)
         is_empty = not outputs and self._recorder.last is not None and self._recorder.last[1] == {}
         self._faults += () if is_empty else self._describe_step_errors()
@@ -185,8 +188,19 @@ class _TrialView:
     def _describe_output(self, target: str, item: Delivered) -> Output:
         tree, wanted = read_document(item.body, item.format), self._wanted.get(target)
         differences = None if target not in self._wanted else compare_trees(wanted, tree, item.format.name or "text")
+        named, named_wanted = (self._name_as_map(one, target, item.format) for one in (tree, wanted))
+        if not differences or named is tree:
+            tree, wanted = named, named_wanted
+        elif renamed := compare_trees(named_wanted, named, item.format.name):  # prefixes must not hide a difference
+            tree, wanted, differences = named, named_wanted, renamed
         output = _make_output(target, self._recorder.maps.get(target, ""), tree, wanted, differences)
         return {**output, "format": item.format.name, "count": item.count, "text": format_text(item.body, item.format)}
+
+    def _name_as_map(self, tree: Any, target: str, format: DocumentFormat) -> Any:
+        """A click on a field of XML must give the key that writes it."""
+        if not TreeRules.of(format.name).xml:
+            return tree
+        return add_prefixes(tree, find_prefixes(self._config, self._trial.route, target))
 
     def _describe_unwritten(self, map: str, tree: Any) -> Output:
         """A body that reaches no target. Its values are not in the wanted format yet, so only missing fields show."""
@@ -194,7 +208,7 @@ class _TrialView:
         for target, given in self._given.items():
             codecs, body = self._trial.services.codec, given.content
             format = find_result_format(self._config, codecs, self._trial.route, target or first, body)
-            wanted = read_document(body, format)
+            wanted = self._name_as_map(read_document(body, format), target or first, format)
             missing = [item for item in compare_trees(wanted, tree, format.name) if item.got is UNSET]
             return _make_output("", map, tree, wanted, missing or None)
         return _make_output("", map, tree, None, None)

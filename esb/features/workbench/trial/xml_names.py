@@ -1,0 +1,40 @@
+"""Gives the tree of a compared XML document the names that a map writes: `c:No` for `No` in the namespace of `c`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from esb.config.model import Config
+from esb.config.tools.body_encoding import ways_to_target
+
+_NAMESPACE_KEY: Final = "@xmlns"
+
+
+def find_prefixes(config: Config, route: str, target: str) -> dict[str, str]:
+    """The prefix of each namespace that the route can write for a target; "" for its default namespace."""
+    steps = (step for way in ways_to_target(config, config.routes[route], target) for step in way)
+    options = [step.options.codec_options for step in steps if step.effect.has_codec]
+    declared = {**config.namespaces, **(options[-1].get("namespaces", {}) if options else {})}
+    default = declared.pop("default", "")
+    return {**{uri: prefix for prefix, uri in declared.items()}, default: ""}
+
+
+def add_prefixes(element: Any, prefixes: Mapping[str, str], namespace: str = "") -> Any:
+    """The content of an element in this namespace. A namespace without a prefix keeps its field `@xmlns`."""
+    if not isinstance(element, Mapping):
+        return element
+    fields: dict[str, list[Any]] = {}
+    for key, value in element.items():
+        if key.startswith(("@", "#")):
+            uri, _, name = key.removeprefix("@{").rpartition("}")
+            if key != _NAMESPACE_KEY or value not in prefixes:
+                fields[f"@{prefixes[uri]}:{name}" if uri and prefixes.get(uri) else key] = [value]
+            continue
+        for child in value if isinstance(value, list) else [value]:
+            own = child.get(_NAMESPACE_KEY, namespace) if isinstance(child, Mapping) else namespace
+            name = f"{prefixes[own]}:{key}" if prefixes.get(own) else key
+            fields.setdefault(name, []).append(add_prefixes(child, prefixes, own))
+    if fields.keys() <= {"#text"}:
+        return fields.get("#text", [""])[0]
+    return {name: items if len(items) > 1 else items[0] for name, items in fields.items()}
