@@ -69,7 +69,7 @@ def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
 
 def as_optional(node: Any) -> Any:
     """Makes an optional of `first()` and `last()`, which they are in cel-go: `list.first().orValue("")`."""
-    if isinstance(node, Call) and node.name in ("first", "last", "minBy", "maxBy"):
+    if isinstance(node, Call) and node.name in ("first", "last", "same", "minBy", "maxBy"):
         return Macro(
             name="optional", operand=node, start=node.start, end=node.end, type="optional_type", rules=node.rules
         )

@@ -7,6 +7,7 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Final
 
+from esb.errors import ExpressionError
 from esb.expressions import list_functions as lists
 from esb.expressions.argument_values import count_argument, text_argument
 from esb.expressions.conversions import to_decimal, to_string
@@ -19,6 +20,7 @@ from esb.expressions.tree_access import KeyAbsent, wrap_optional
 from esb.expressions.value_lists import extreme_by, filled_items
 from esb.message.element_text import element_text, operand_text
 from esb.message.value_rules import has_no_value, key_of
+from esb.redaction import quoted
 
 
 def _list(value: Any, function: str, argument: int = 0) -> Sequence[Any]:
@@ -59,6 +61,17 @@ def last(value: Any) -> Any:
     if not _list(value, "last"):
         raise KeyAbsent(value, 0)
     return value[-1]
+
+
+def same(scope: Any, meter: Meter, value: Any) -> Any:
+    """`same(list)`: the value that all items have. Items without a value do not count, unless there are no others."""
+    items = filled_items(scope, meter, value, "same")
+    keys = list(_keys_of(scope, meter, items))
+    for key in keys:
+        if key != keys[0]:
+            found = f"{quoted(keys[0], 40)} and {quoted(key, 40)}"
+            raise ExpressionError(f"same() needs one value, but the items differ: {found}", code="M258")
+    return first(items or value)
 
 
 def take(meter: Meter, value: Any, count: Any) -> list[Any]:
@@ -182,6 +195,7 @@ _IN_SCOPE: Final[Mapping[str, Any]] = {"wants_scope": True, "wants_meter": True}
 FUNCTIONS: Final = (
     Function("first", first, ("list",)),
     Function("last", last, ("list",)),
+    Function("same", same, ("list",), **_IN_SCOPE),
     Function("take", take, ("list", "int"), "list", wants_meter=True),
     Function("chunk", chunk, ("list", "int"), "list", wants_meter=True),
     Function("lists.indexOf", index_in, ("string|list", "dyn", "int"), "int", 2, **_IN_SCOPE),

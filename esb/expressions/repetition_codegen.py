@@ -99,7 +99,7 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
             return origin(first, known)
         case Call(name="parseJson" | "parseXml"):
             return ("",)
-        case Call(name="first" | "last", arguments=(items,)):
+        case Call(name="first" | "last" | "same", arguments=(items,)):
             return item_origin(items, known)
         case Call(name="maxBy" | "minBy", arguments=(Macro(operand=items), _)):
             return item_origin(items, known)

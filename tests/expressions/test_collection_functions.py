@@ -27,6 +27,9 @@ class CommaScope(BodyScope):
         ("[[1, 2].first(), [1, 2].last()]", [1, 2]),
         ("[[].first().orValue(0), [1].last().value(), default([].last(), 2)]", [0, 1, 2]),
         ("[3].first().optMap(x, x + 1).value()", 4),
+        ("same(['', '7', 7.0, null])", "7"),
+        ("same(['', ''])", ""),
+        ("default(same([]), 0)", 0),
         ("[1, 2].avg()", Decimal("1.5")),
         ("[1, '', null, 2].avg()", Decimal("1.5")),
         ("default([].avg(), 0)", 0),
@@ -85,7 +88,7 @@ def test_a_value_that_does_not_fit_is_an_error(text: str, code: str) -> None:
 @pytest.mark.parametrize(
     "call",
     [
-        "take(100)", "chunk(2)", "avg()", "zip(body.l)", "indexOf(1)", "intersects([1])", "unwrap()", "minBy(x, x)",
+        "take(100)", "chunk(2)", "avg()", "same()", "zip(body.l)", "indexOf(1)", "intersects([1])", "unwrap()", "minBy(x, x)",
         "distinctBy(x, x)", "reduce(sum, x, 0, sum)", "transformMapEntry(i, x, {})",
     ],
 )  # fmt: skip
@@ -96,6 +99,10 @@ def test_each_item_counts_against_the_budget(call: str) -> None:
 
 def test_the_first_item_of_an_empty_list_is_a_missing_field() -> None:
     assert isinstance(error("[].first()"), MissingField)
+
+
+def test_items_that_should_be_the_same_are_named_if_they_differ() -> None:
+    assert 'the items differ: "A" and "B"' in str(error("same(['A', 'A', 'B'])"))
 
 
 def test_an_entry_that_is_no_map_is_found_by_the_check() -> None:
@@ -112,6 +119,7 @@ def test_an_average_reads_texts_with_the_decimal_mark_of_the_file() -> None:
         "body.Order.Line.first().Sku",
         "body.Order.Line.last().Tag.first()",
         "body.Order.Qty.avg()",
+        "body.Order.Qty.same()",
         "body.Order.Line.reduce(all, l, [], all + [l]).size()",
         "[body.Order.Qty.take(1), body.Order.Line.chunk(2).size()]",
         "body.Order.Line.maxBy(l, l.Sku).Tag.join()",

@@ -26,7 +26,9 @@ from esb.message.tree_rules import TreeRules
 Bodies = Mapping[tuple[str, Place], BodyState]
 """The body that a step or an expression sees, by its route and its place."""
 
-_LIST_FUNCTIONS: Final = frozenset(("sum", "sort", "distinct", "flatten", "join", "first", "last", "take", "avg"))
+_LIST_FUNCTIONS: Final = frozenset(
+    ("sum", "sort", "distinct", "flatten", "join", "first", "last", "same", "take", "avg")
+)
 _TO_FORMAT_2: Final = "or change to esb = 2"
 
 

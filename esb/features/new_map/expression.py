@@ -47,6 +47,8 @@ def compose(template: str, *arguments: Expression | Ref | str) -> Expression:
     first, *others = template.split("{}")
     parts: list[str | Ref] = [first]
     for argument, after in zip(arguments, others, strict=True):
+        if isinstance(argument, tuple) and argument[:1] == ("same(",) and str(parts[-1]).endswith("has("):
+            parts[-1] = str(parts[-1]).removesuffix("has(") + "!isBlank("  # has() takes only a path
         parts += [*(argument if isinstance(argument, tuple) else (argument,)), after]
     return tuple(part for part in parts if part != "")
 

@@ -328,6 +328,8 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
         return False
     if other.doubt and not best.any_doubt and other.total_cost > best.total_cost:
         return False
+    if best.is_copy and not best.any_doubt and other.needs >= 5 and wanted.evidence >= 5:  # a part of another field
+        return False
     own, its = best.sources[0], other.sources[0]
     if its.doubt and not best.any_doubt and its.keys == own.keys and not its.is_derived:  # the same item by position
         return False

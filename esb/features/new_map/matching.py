@@ -152,6 +152,8 @@ class _Matcher:
     def _match_each(self, pending: _Pending, path: Keys, lists: Sequence[Sequence[Any]], found: Arrangement) -> Each:
         if found.is_single and (is_line_name(found.keys[-1]) or (self._source.format == "xml" and _has_numbers(lists))):
             self.lines.add(found.keys)
+        if self._source.has_rows and all(len(tree["rows"]) == 1 for tree in self._source.trees):
+            self.lines.add(("rows",))
         scope = self._enter(pending.scope, found)
         indexes = _list_indexes(scope.depth, found)
         item = self._match_map(_Pending(scope, indexes), (*path, "[]"), [item for items in lists for item in items])

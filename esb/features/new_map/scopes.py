@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.features.new_map.expression import Expression, Ref, field_step, literal, spell
+from esb.features.new_map.expression import Expression, Ref, compose, field_step, literal, refs_of, spell
 from esb.features.new_map.names import Name, is_line_name, is_list_in, words_of
 from esb.features.new_map.samples import Side, UnusableSample
 from esb.features.new_map.values import ABSENT, has_value, text_of
@@ -230,18 +230,20 @@ class Reader:
         start = len(self.columns)
         here = replace(place, ref=ref, cost=place.cost + (0.2 if is_head else 2), doubt=place.doubt or doubt)
         self.read_item(here, [items[at] if at < len(items) else ABSENT for items in lists])
-        if not is_alone:
+        if not is_alone or (self._source.has_rows and place.keys in self._repeating):
             self.columns[start:] = self._without_uniform(place, lists, self.columns[start:], at)
 
     def _without_uniform(
         self, place: Place, lists: Sequence[Sequence[Any]], columns: Sequence[Column], at: int
     ) -> Iterator[Column]:
-        """A field that all items have alike is proven, and is read from the first item."""
+        """A field that all items have alike is proven. A document in which they differ is refused."""
         for column in columns:
             if not is_uniform(lists, column.keys[len(place.keys) :], self._source):
                 yield column
             elif at == 0:
-                yield replace(column, doubt=place.doubt, cost=place.cost + 1)
+                steps = refs_of(column.expression)[0].steps[len(place.ref.steps) + 1 :]
+                expression = compose("same({})", place.ref.with_steps("[*]", *steps))
+                yield replace(column, expression=expression, doubt=place.doubt, cost=place.cost + 1)
 
     def _find_qualifiers(self, keys: Keys, lists: Sequence[Sequence[Any]]) -> list[Qualifier]:
         """The fields by which an item can be selected, the most probable first."""

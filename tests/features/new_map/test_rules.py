@@ -18,6 +18,7 @@ ORU = (
     MSH.replace("ADT^A01", "ORU^R01")
     + "PID|1||4839\rOBR|1|A77\rOBX|1|NM|HT||182|cm|150-199\rOBX|2|NM|WT||79.5|kg|50-90\r"
 )
+ORDER = '{"no":"A771","lines":[{"sku":"X1"},{"sku":"Y2"}]}'
 
 # Faults that tools have made when they inferred types, formats and shapes from samples.
 INFERENCE = {
@@ -145,6 +146,8 @@ OTHER_VALUES = {
     "an amount keeps two places": ('[{"sku":"A7","price":19.99},{"sku":"B8","price":4.25}]', "sku,price\nA7,19.99\nB8,4.25\n", '[{"sku":"C","price":5.5}]', "sku,price\nC,5.50\n", ""),
     "a code with zeros is no chance": ('{"firm":"1000","n":"A771"}', '{"site":"1000"}', '{"firm":"20","n":"B"}', '{"site":"20"}', ""),
     "a year has its name": ('{"d":"14.03.2026"}', '{"year":2026}', '{"d":"02.01.2027"}', '{"year":2027}', ""),
+    "later rows need not repeat the head": ("no,sku\nA771,X1\nA771,Y2\n", ORDER, "no,sku\nB,X\n,Y\n", '{"no":"B","lines":[{"sku":"X"},{"sku":"Y"}]}', ""),
+    "a copy goes before a part of a day": ('{"per":"202604","d":"2026-04-15"}', '{"month":"202604"}', '{"per":"202612","d":"2027-01-02"}', '{"month":"202612"}', ""),
     "a cross is a flag": ("id,vip\nA7,X\nB8,\n", '[{"id":"A7","vip":true},{"id":"B8","vip":false}]', "id,vip\nC,\n", '[{"id":"C","vip":false}]', ""),
 }  # fmt: skip
 
@@ -231,9 +234,15 @@ def test_a_gap_keeps_its_column() -> None:
     ("source", "wanted", "other", "reason"),
     [
         ("id,city\nA771,Kiel\n", '{"city":"Kiel"}', "id,city\nA,Ulm\nB,Hof\n", "expected 1, found 2"),
+        ("no,sku\nA771,X1\nA771,Y2\n", ORDER, "no,sku\nB,X\nC,Y\n", '"B" and "C"'),
+        ("no,sku\nA771,X1\n", ORDER.replace(',{"sku":"Y2"}', ""), "no,sku\nB,X\nC,Y\n", '"B" and "C"'),
+        (
+            "<o><l><no>A771</no><sku>X1</sku></l><l><no>A771</no><sku>Y2</sku></l></o>", ORDER,
+            "<o><l><no>B</no><sku>X</sku></l><l><no>C</no><sku>Y</sku></l></o>", '"B" and "C"',
+        ),
         (ORU, '{"p":"4839","r":[{"v":182},{"v":79.5}]}', f"{ORU}PID|2||7\rOBR|1|B\rOBX|1|NM|X||5\r", "has 2 matches"),
     ],
-)
+)  # fmt: skip
 def test_a_second_record_is_refused_where_the_map_reads_one(source: str, wanted: str, other: str, reason: str) -> None:
     suggestion = suggest((document(source), document(wanted)))
     with pytest.raises(AssertionError, match=reason):
