@@ -118,10 +118,13 @@ async def test_while_the_broker_is_away_no_node_counts_as_dead_or_is_removed_unl
 
         asks = await one.send('{"id": 2}')
         assert asks.id is not None
-        (waits,) = words((await one.ask("/waiting"))["messages"])
-        assert waits.startswith(
-            "waiting for the other nodes: one of them may have the same idempotency key, and the broker is"
+        # The error behind these words changes with each attempt to connect.
+        waits = (
+            "waiting for the other nodes: one of them may have the same idempotency key, "
+            "and the broker is not available: "
         )
+        (reason,) = words((await one.ask("/waiting"))["messages"])
+        assert reason.startswith(waits)
         typed = await one.type("waiting")
         assert waits in typed.stdout and asks.id in typed.stdout
         assert typed.stderr.endswith(f"next: esb doctor -f {one.bus.config.file}\n")
