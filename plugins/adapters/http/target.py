@@ -3,131 +3,37 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import mimetypes
-import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final, Literal
+from typing import Final
 
-from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
-from esb_plugins.adapters.http.client import Client, ClientSettings, parse_url, post_form
+from esb_plugins.adapters.http.call_url import ROOT, check_chosen_host, check_host, check_path, split_call
+from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import OutcomeClass, OutcomeClassifier, classify, delivery_error
+from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify, delivery_error
 from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.session import NtlmAuth, Session, open_session
+from esb_plugins.adapters.http.target_options import BODILESS, REPEATABLE, HttpTarget, calls, check_options
+from esb_plugins.adapters.http.upload import as_form, type_of_body
 from esb_plugins.cloudevents.bindings import HTTP, to_binary
-from esb_plugins.formats.form.writer import MULTIPART, FormField, around_last
-from msgspec import Struct
 
 from esb import (
     Auth,
     Component,
     Context,
     Delivery,
-    Duration,
-    EncodeError,
-    Expression,
-    HeaderTemplate,
-    OptionError,
     Reach,
     Receipt,
-    Rejected,
     Remote,
     Sample,
-    Secret,
-    Size,
-    Template,
-    Unavailable,
-    UrlTemplate,
-    check_egress,
-)
-
-_BEGINS: Final = (
-    (re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*["}]|\[\s*[\[{"\]])'), "application/json"),
-    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:!doctype\s+html|html)\b", re.IGNORECASE), "text/html"),
-    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml\s|!--|!DOCTYPE\s|[A-Za-z_][^<>]*>)"), "application/xml"),
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
 """Up to this attempt a 409 to a repeated Idempotency-Key means "in progress". Some targets mean a refusal by it."""
 
 PING_TIMEOUT_S: Final = 10.0
-
-_DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
-_METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
-_ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
-_BODILESS: Final = frozenset({"GET", "DELETE", "HEAD"})
-_REPEATABLE: Final = _BODILESS | {"PUT"}
-"""Idempotent methods (RFC 9110, 9.2.2)."""
-_METHODS: Final = ("POST", "PUT", "PATCH", *sorted(_BODILESS))
-_RESERVED_HEADERS: Final = frozenset(
-    {"host", "content-length", "transfer-encoding", "connection", "expect", "keep-alive", "te"}
-)
-
-
-class Upload(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
-
-    name: Template
-    field: str = "file"
-    fields: dict[str, Template] = {}
-
-
-async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIterator[bytes], int, str]:
-    """The form, its size and its media type. A large body is streamed. Raises Rejected."""
-    name, values = delivery.values["upload.name"], delivery.values
-    if not name:
-        raise Rejected("the name of the upload is empty", code="D442")
-    fields = [FormField(key, values[f"upload.fields.{key}"].encode()) for key in upload.fields]
-    file = FormField(upload.field, b"", name, delivery.media_type or mimetypes.guess_type(name)[0] or "")
-    # The sender of a body cannot know the exact time of its acceptance, and so cannot put the boundary into it.
-    boundary = hashlib.sha256(f"{delivery.id} {delivery.created}".encode()).hexdigest()[:40]
-    try:
-        before, after = around_last([*fields, file], boundary)
-    except EncodeError as error:
-        raise Rejected(f"no form can be made of it: {error}", code="D442") from error
-
-    async def chunks() -> AsyncIterator[bytes]:
-        yield before
-        async for chunk in delivery.chunks():
-            yield chunk
-        yield after
-
-    body = chunks() if delivery.size > MAX_INLINE_BYTES else before + await delivery.body() + after
-    return body, len(before) + delivery.size + len(after), f"{MULTIPART}; boundary={boundary}"
-
-
-def type_of_body(begin: bytes) -> str:
-    """Returns the media type of a body that begins as JSON, XML or HTML, else ""."""
-    return next((media for pattern, media in _BEGINS if pattern.match(begin)), "")
-
-
-class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
-    """`http` is method and URL; values in it are percent-encoded. `ok` decides from `status` and `reply` whether the
-    delivery was accepted, and `later` whether it is tried again. `classes` and `auth_status` give a status its meaning.
-    `hosts` lists the allowed hosts of a URL whose host comes from the message. `cookies` is true, or names a jar."""
-
-    http: UrlTemplate
-    headers: dict[str, HeaderTemplate] = {}
-    ok: Expression | None = None
-    classes: dict[str, OutcomeClass] = {}
-    auth_status: tuple[int, ...] = (401,)
-    hosts: tuple[str, ...] = ()
-    ca: str | None = None
-    cert: str | None = None
-    key: str | None = None
-    proxy: str | None = None
-    proxy_login: Secret | None = None
-    connect: Duration = Duration(10)
-    max_reply: Size = Size(1_000_000)
-    upload: Upload | None = None
-    later: Expression | None = None
-    cookies: bool | str = False
-    close_notify: bool | None = None
-    cloudevents: Literal["binary"] | None = None
 
 
 class HttpCaller:
@@ -186,19 +92,19 @@ class HttpCaller:
         size = 0
         if self._options.upload is not None:
             body, size, headers["Content-Type"] = await as_form(self._options.upload, delivery)
-        elif method not in _BODILESS:
+        elif method not in BODILESS:
             size = delivery.size
             body = delivery.chunks() if size > MAX_INLINE_BYTES else await delivery.body()
             if size and not delivery.media_type and "content-type" not in self._configured_names:
                 begin, body = await peek(body)
                 media = type_of_body(begin)
                 headers |= {"Content-Type": media} if media else {}
-        delivery.exchange.request(f"{method} {url}", headers, logins=logins, has_body=method not in _BODILESS)
+        delivery.exchange.request(f"{method} {url}", headers, logins=logins, has_body=method not in BODILESS)
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
         if self._session is not None:  # a response may repeat the id of its session
             cookies = {f"Cookie {number}": value for number, value in enumerate(self._session.cookie_values())}
             delivery.exchange.request(
-                f"{method} {url}", headers | cookies, logins=(*logins, *cookies), has_body=method not in _BODILESS
+                f"{method} {url}", headers | cookies, logins=(*logins, *cookies), has_body=method not in BODILESS
             )
         delivery.exchange.response(response.status, response.body)
         if response.is_unconfirmed and response.body and not self._has_warned:
@@ -212,7 +118,7 @@ class HttpCaller:
 
     def _headers(self, delivery: Delivery, method: str) -> dict[str, str]:
         headers: dict[str, str] = {}
-        if delivery.media_type and method not in _BODILESS and "content-type" not in self._configured_names:
+        if delivery.media_type and method not in BODILESS and "content-type" not in self._configured_names:
             headers["Content-Type"] = delivery.media_type
         for name in self._configured_names.values():
             headers[name] = delivery.values.get(f"headers.{name}", self._options.headers[name])
@@ -241,7 +147,7 @@ class HttpCaller:
     async def check_connection(self) -> str:
         """Connects and logs in. Returns a description of the result. Raises DeliveryError."""
         url = split_call(self._options.http)[1]
-        root = _ROOT.match(url)
+        root = ROOT.match(url)
         if root is None or "{" in root[0]:
             return "the host comes from the message; nothing was tried"
         await self._client.check_connection(root[0], self._seconds)
@@ -253,7 +159,7 @@ class HttpCaller:
         """Sends a request without effect, with the login, to the part of the URL that no message changes. Returns
         whether it was accepted, and a description. Raises DeliveryError when any delivery would fail so."""
         own_method, url = split_call(self._options.http)
-        root = _ROOT.match(url)
+        root = ROOT.match(url)
         if root is None or "{" in root[0]:
             return False, await self.check_connection()
         if "{" in url:
@@ -272,85 +178,6 @@ class HttpCaller:
         summary = f"{root[0]} takes connections, and answered {response.status} to {method}"
         is_proof = outcome == "delivered" and method == "HEAD"
         return is_proof, summary if is_proof else f"{summary}, which does not test the login"
-
-
-def split_call(text: str) -> tuple[str, str]:
-    """Splits `POST https://...` into method and URL. Raises Rejected when the filled template is something else."""
-    method, space, url = text.partition(" ")
-    if not space:
-        raise Rejected(f'"{text[:80]}" is not a method and a URL', code="D442")
-    return method, url.strip()
-
-
-def check_path(url: str, template: str) -> None:
-    """Raises Rejected when a value has become the segment `.` or `..`: servers read it as a step to another path."""
-    if len(_DOT_SEGMENT.findall(url.partition("?")[0])) > len(_DOT_SEGMENT.findall(template)):
-        raise Rejected('a value in the path of the URL is "." or ".."', code="D442")
-
-
-def check_host(url: str, hosts: tuple[str, ...]) -> None:
-    """Raises Rejected unless the URL's host is listed, literally or by `*.domain`: a message must not decide which
-    machine inside our network is called."""
-    root = _ROOT.match(url)
-    try:
-        host = parse_origin(root[0]).host.lower() if root else ""
-    except ValueError:
-        host = ""
-    for allowed in hosts:
-        if host == allowed.lower() or (allowed.startswith("*.") and host.endswith(allowed[1:].lower())):
-            return
-    raise Rejected(f'the host "{host[:80]}" is not in `hosts`', code="D444")
-
-
-def check_chosen_host(url: str) -> None:
-    """Raises Rejected when a message has chosen a host outside `[bus] egress`. As Unavailable, one such message would
-    pause the target for all others."""
-    origin = parse_url(url)[0]
-    try:
-        check_egress(origin.host, origin.port)
-    except Unavailable as error:
-        raise Rejected(str(error), code=error.code) from None
-
-
-def calls(options: HttpTarget, context: Context) -> list[Remote]:
-    return [Remote.of_url(options.http.partition(" ")[2]), *Remote.of_proxy(options.proxy)]
-
-
-def check_options(options: HttpTarget) -> None:
-    """Raises OptionError for invalid options, without connecting."""
-    match = _METHOD_AND_URL.fullmatch(options.http)
-    if match is None or match[1] not in _METHODS:
-        raise OptionError("http", f'"{options.http}" does not begin with a method', 'write "POST https://..."')
-    url = match[2]
-    root = _ROOT.match(url)
-    if root is None:
-        raise OptionError("http", "the URL begins with http:// or https://", f'write "{match[1]} https://..."')
-    if "{" in root[0] and not options.hosts:
-        raise OptionError(
-            "http", "the host comes from the message", 'list the allowed hosts: hosts = ["*.example.org"]'
-        )
-    if "{" not in root[0]:
-        try:
-            parse_origin(root[0])
-        except ValueError as error:
-            raise OptionError("http", str(error)) from error
-    for name in options.headers:
-        if name.lower() in _RESERVED_HEADERS or not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name):
-            raise OptionError("headers", f'"{name}" is not a header that a target may set')
-    if options.upload is not None and (match[1] in _BODILESS or "content-type" in map(str.lower, options.headers)):
-        raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
-    if options.cloudevents and (options.upload is not None or match[1] in _BODILESS):
-        raise OptionError("cloudevents", "an event needs a method with a body, and cannot be an upload")
-    for status in options.classes:
-        if not re.fullmatch(r"[1-5][0-9][0-9]", status):
-            raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')
-    if options.proxy is not None:
-        try:
-            parse_origin(options.proxy)
-        except ValueError as error:
-            raise OptionError("proxy", str(error), 'write "http://proxy:3128"') from error
-    if (options.cert is None) != (options.key is None):
-        raise OptionError("cert", "cert and key go together")
 
 
 @asynccontextmanager
@@ -394,7 +221,7 @@ TARGET: Final = Component(
     traits=lambda options: ["http"],
     trusted=True,
     idempotent="by id",
-    safe_to_repeat=lambda options: options.http.partition(" ")[0] in _REPEATABLE,
+    safe_to_repeat=lambda options: options.http.partition(" ")[0] in REPEATABLE,
     probe=probe,
     ping=ping,
     check=check_options,

@@ -11,8 +11,8 @@ from urllib.parse import quote
 from esb_plugins.adapters.http.address import split_url
 from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.router import Pattern, parse_pattern
-from esb_plugins.adapters.http.target import HttpTarget
-from esb_plugins.adapters.http.target import check_options as check_http_options
+from esb_plugins.adapters.http.target_options import HttpTarget
+from esb_plugins.adapters.http.target_options import check_options as check_http_options
 from esb_plugins.adapters.soap.envelope import local_name
 from esb_plugins.formats.xml.parser import Element, Parser
 from msgspec import Struct

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import delivery_error
-from esb_plugins.adapters.http.target import type_of_body
+from esb_plugins.adapters.http.upload import type_of_body
 from support.file_bus import file_bus
 from support.http_peer import answer, peer
 from support.waiting import until

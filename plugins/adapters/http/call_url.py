@@ -1,0 +1,56 @@
+"""The URL of a call, and the rules for what a message may put into it."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from esb_plugins.adapters.http.address import parse_origin
+from esb_plugins.adapters.http.client import parse_url
+
+from esb import (
+    Rejected,
+    Unavailable,
+    check_egress,
+)
+
+ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
+_DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
+
+
+def split_call(text: str) -> tuple[str, str]:
+    """Splits `POST https://...` into method and URL. Raises Rejected when the filled template is something else."""
+    method, space, url = text.partition(" ")
+    if not space:
+        raise Rejected(f'"{text[:80]}" is not a method and a URL', code="D442")
+    return method, url.strip()
+
+
+def check_path(url: str, template: str) -> None:
+    """Raises Rejected when a value has become the segment `.` or `..`: servers read it as a step to another path."""
+    if len(_DOT_SEGMENT.findall(url.partition("?")[0])) > len(_DOT_SEGMENT.findall(template)):
+        raise Rejected('a value in the path of the URL is "." or ".."', code="D442")
+
+
+def check_host(url: str, hosts: tuple[str, ...]) -> None:
+    """Raises Rejected unless the URL's host is listed, literally or by `*.domain`: a message must not decide which
+    machine inside our network is called."""
+    root = ROOT.match(url)
+    try:
+        host = parse_origin(root[0]).host.lower() if root else ""
+    except ValueError:
+        host = ""
+    for allowed in hosts:
+        if host == allowed.lower() or (allowed.startswith("*.") and host.endswith(allowed[1:].lower())):
+            return
+    raise Rejected(f'the host "{host[:80]}" is not in `hosts`', code="D444")
+
+
+def check_chosen_host(url: str) -> None:
+    """Raises Rejected when a message has chosen a host outside `[bus] egress`. As Unavailable, one such message would
+    pause the target for all others."""
+    origin = parse_url(url)[0]
+    try:
+        check_egress(origin.host, origin.port)
+    except Unavailable as error:
+        raise Rejected(str(error), code=error.code) from None

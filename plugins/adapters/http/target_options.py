@@ -1,0 +1,101 @@
+"""The options of the target `http`, and their check."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal
+
+from esb_plugins.adapters.http.address import parse_origin
+from esb_plugins.adapters.http.call_url import ROOT
+from esb_plugins.adapters.http.outcome import OutcomeClass
+from esb_plugins.adapters.http.upload import Upload
+from msgspec import Struct
+
+from esb import (
+    Context,
+    Duration,
+    Expression,
+    HeaderTemplate,
+    OptionError,
+    Remote,
+    Secret,
+    Size,
+    UrlTemplate,
+)
+
+BODILESS: Final = frozenset({"GET", "DELETE", "HEAD"})
+REPEATABLE: Final = BODILESS | {"PUT"}
+"""Idempotent methods (RFC 9110, 9.2.2)."""
+_METHODS: Final = ("POST", "PUT", "PATCH", *sorted(BODILESS))
+_RESERVED_HEADERS: Final = frozenset(
+    {"host", "content-length", "transfer-encoding", "connection", "expect", "keep-alive", "te"}
+)
+
+
+_METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
+
+
+class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
+    """`http` is method and URL; values in it are percent-encoded. `ok` decides from `status` and `reply` whether the
+    delivery was accepted, and `later` whether it is tried again. `classes` and `auth_status` give a status its meaning.
+    `hosts` lists the allowed hosts of a URL whose host comes from the message. `cookies` is true, or names a jar."""
+
+    http: UrlTemplate
+    headers: dict[str, HeaderTemplate] = {}
+    ok: Expression | None = None
+    classes: dict[str, OutcomeClass] = {}
+    auth_status: tuple[int, ...] = (401,)
+    hosts: tuple[str, ...] = ()
+    ca: str | None = None
+    cert: str | None = None
+    key: str | None = None
+    proxy: str | None = None
+    proxy_login: Secret | None = None
+    connect: Duration = Duration(10)
+    max_reply: Size = Size(1_000_000)
+    upload: Upload | None = None
+    later: Expression | None = None
+    cookies: bool | str = False
+    close_notify: bool | None = None
+    cloudevents: Literal["binary"] | None = None
+
+
+def calls(options: HttpTarget, context: Context) -> list[Remote]:
+    return [Remote.of_url(options.http.partition(" ")[2]), *Remote.of_proxy(options.proxy)]
+
+
+def check_options(options: HttpTarget) -> None:
+    """Raises OptionError for invalid options, without connecting."""
+    match = _METHOD_AND_URL.fullmatch(options.http)
+    if match is None or match[1] not in _METHODS:
+        raise OptionError("http", f'"{options.http}" does not begin with a method', 'write "POST https://..."')
+    url = match[2]
+    root = ROOT.match(url)
+    if root is None:
+        raise OptionError("http", "the URL begins with http:// or https://", f'write "{match[1]} https://..."')
+    if "{" in root[0] and not options.hosts:
+        raise OptionError(
+            "http", "the host comes from the message", 'list the allowed hosts: hosts = ["*.example.org"]'
+        )
+    if "{" not in root[0]:
+        try:
+            parse_origin(root[0])
+        except ValueError as error:
+            raise OptionError("http", str(error)) from error
+    for name in options.headers:
+        if name.lower() in _RESERVED_HEADERS or not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name):
+            raise OptionError("headers", f'"{name}" is not a header that a target may set')
+    if options.upload is not None and (match[1] in BODILESS or "content-type" in map(str.lower, options.headers)):
+        raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
+    if options.cloudevents and (options.upload is not None or match[1] in BODILESS):
+        raise OptionError("cloudevents", "an event needs a method with a body, and cannot be an upload")
+    for status in options.classes:
+        if not re.fullmatch(r"[1-5][0-9][0-9]", status):
+            raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')
+    if options.proxy is not None:
+        try:
+            parse_origin(options.proxy)
+        except ValueError as error:
+            raise OptionError("proxy", str(error), 'write "http://proxy:3128"') from error
+    if (options.cert is None) != (options.key is None):
+        raise OptionError("cert", "cert and key go together")

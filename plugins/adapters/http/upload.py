@@ -1,0 +1,63 @@
+"""The body of a request: a file in a form, and the media type of a body that declares none."""
+
+from __future__ import annotations
+
+import hashlib
+import mimetypes
+import re
+from collections.abc import AsyncIterator
+from typing import Final
+
+from esb_plugins.adapters.http.body import MAX_INLINE_BYTES
+from esb_plugins.formats.form.writer import MULTIPART, FormField, around_last
+from msgspec import Struct
+
+from esb import (
+    Delivery,
+    EncodeError,
+    Rejected,
+    Template,
+)
+
+_BEGINS: Final = (
+    (re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*["}]|\[\s*[\[{"\]])'), "application/json"),
+    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:!doctype\s+html|html)\b", re.IGNORECASE), "text/html"),
+    (re.compile(rb"(?:\xef\xbb\xbf)?\s*<(?:\?xml\s|!--|!DOCTYPE\s|[A-Za-z_][^<>]*>)"), "application/xml"),
+)
+
+
+class Upload(Struct, frozen=True, forbid_unknown_fields=True):
+    """`name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
+
+    name: Template
+    field: str = "file"
+    fields: dict[str, Template] = {}
+
+
+async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIterator[bytes], int, str]:
+    """The form, its size and its media type. A large body is streamed. Raises Rejected."""
+    name, values = delivery.values["upload.name"], delivery.values
+    if not name:
+        raise Rejected("the name of the upload is empty", code="D442")
+    fields = [FormField(key, values[f"upload.fields.{key}"].encode()) for key in upload.fields]
+    file = FormField(upload.field, b"", name, delivery.media_type or mimetypes.guess_type(name)[0] or "")
+    # The sender of a body cannot know the exact time of its acceptance, and so cannot put the boundary into it.
+    boundary = hashlib.sha256(f"{delivery.id} {delivery.created}".encode()).hexdigest()[:40]
+    try:
+        before, after = around_last([*fields, file], boundary)
+    except EncodeError as error:
+        raise Rejected(f"no form can be made of it: {error}", code="D442") from error
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield before
+        async for chunk in delivery.chunks():
+            yield chunk
+        yield after
+
+    body = chunks() if delivery.size > MAX_INLINE_BYTES else before + await delivery.body() + after
+    return body, len(before) + delivery.size + len(after), f"{MULTIPART}; boundary={boundary}"
+
+
+def type_of_body(begin: bytes) -> str:
+    """Returns the media type of a body that begins as JSON, XML or HTML, else ""."""
+    return next((media for pattern, media in _BEGINS if pattern.match(begin)), "")
