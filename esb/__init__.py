@@ -54,6 +54,7 @@ from esb.message.message import (
     ReplyMark,
     Told,
 )
+from esb.message.passed_headers import HeaderFilter, HeaderType, PassedHeader, PassedHeaders, with_header_names
 from esb.message.path_choice import PathChoice
 from esb.message.proto_compiler import compile_proto
 from esb.message.scalar_format import read_moment, spell_moment, spell_number
@@ -195,7 +196,9 @@ __all__ = [
     "FrameBuffer",
     "Frames",
     "HeadedCodec",
+    "HeaderFilter",
     "HeaderTemplate",
+    "HeaderType",
     "Headers",
     "Heartbeat",
     "HtmlTemplate",
@@ -224,6 +227,8 @@ __all__ = [
     "OverLimit",
     "Parked",
     "Part",
+    "PassedHeader",
+    "PassedHeaders",
     "PathChoice",
     "PeerServer",
     "Percent",
@@ -328,4 +333,5 @@ __all__ = [
     "split_doctype",
     "unreachable",
     "value_for_missing",
+    "with_header_names",
 ]

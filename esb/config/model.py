@@ -674,6 +674,11 @@ class Config(Struct, frozen=True, kw_only=True):
         return located
 
     @property
+    def passes_headers(self) -> bool:
+        """Whether a target has `pass_headers`, so that messages keep the capitals and the types of their headers."""
+        return any(getattr(target.options, "pass_headers", None) for target in self.targets.values())
+
+    @property
     def hidden_fields(self) -> Mapping[str, str]:
         """The names of fields whose values are hidden, each with its class. Fields that are always hidden are not
         among them."""

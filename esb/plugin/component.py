@@ -89,7 +89,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
 
 BusOption = Literal[
     "codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes", "allow",
-    "require_tls",
+    "require_tls", "pass_headers",
 ]  # fmt: skip
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
@@ -104,6 +104,8 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "scopes": "sources: what a caller needs to send",
     "allow": "sources that listen: `esb doctor` takes it for the list of known senders",
     "require_tls": "sources that listen: when it is false, `esb doctor` does not count their `tls`",
+    "pass_headers": "targets: the patterns of a `HeaderFilter`. When a target has any, messages keep the capitals and "
+    "the types of their headers",
 }
 
 O = TypeVar("O", bound=Struct)  # noqa: E741

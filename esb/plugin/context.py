@@ -266,6 +266,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sources: the name of a subscription to topics."""
     shares_ports: bool = False
     """Other workers of this bus listen on the same ports."""
+    passes_headers: bool = False
+    """A target of the configuration has `pass_headers`."""
     is_traced: bool = False
     """The bus sends spans, so a trace context is worth reading."""
     stopping: StopFlag = field(default_factory=StopFlag)

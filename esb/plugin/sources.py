@@ -11,6 +11,7 @@ from uuid import uuid4
 from msgspec import UNSET, Struct, UnsetType
 
 from esb.errors import Problem
+from esb.message.passed_headers import HeaderType
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.targets import Reply
 
@@ -72,6 +73,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     """A Path is copied, never moved; an iterator is read once."""
     headers: Mapping[str, str] = {}
     """Names become lower-case, and names that begin with `esb-` are removed."""
+    header_types: Mapping[str, HeaderType] = {}
+    """The types of the headers that were no texts, for `pass_headers`."""
     about: Mapping[str, Any] = {}
     """The values of `source.*` in expressions."""
     once: str | None = None

@@ -28,6 +28,7 @@ from esb import (
     hook,
     spell_moment,
     spell_number,
+    with_header_names,
 )
 
 _BODY = TreePath("body", "body", ())
@@ -44,9 +45,11 @@ class SetOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class Set:
     """Evaluates all expressions on the original message, then sets the values in the order of their paths."""
 
-    def __init__(self, fields: Sequence[tuple[TreePath, Program]]) -> None:
+    def __init__(self, fields: Sequence[tuple[TreePath, Program]], *, keeps_capitals: bool = False) -> None:
         self._body = [(path, program) for path, program in fields if path.root == "body"]
         self._headers = [(path.keys[0].lower(), program) for path, program in fields if path.root == "header"]
+        names = [path.keys[0] for path, _ in fields if path.root == "header" and keeps_capitals]
+        self._capitals = [name for name in names if name != name.lower()]
         self._local = [(path, program) for path, program in fields if path.root == "local"]
         self._has_choices = any(path.choices for path, _ in self._body)
         self._misses = MissLog("set")
@@ -63,7 +66,9 @@ class Set:
             for value in values_to_set(program.evaluate(message))
         ]
         if named:
-            after = after.with_(headers=Headers({**message.headers, **dict(named)}))
+            headers = {**message.headers, **dict(named)}
+            headers = with_header_names(headers, self._capitals) if self._capitals else headers
+            after = after.with_(headers=Headers(headers))
         for path, program in self._local:
             for value in values_to_set(program.evaluate(message)):
                 after = after.with_fields([(path, value)], "set")
@@ -174,7 +179,8 @@ def _effect(options: SetOptions) -> StepEffect:
 
 def _open(options: SetOptions, context: Context) -> AbstractAsyncContextManager[Set]:
     paths = [_parse_path(text).in_format(context.config_format) for text in options.fields]
-    return nullcontext(Set(list(zip(paths, map(context.expression, options.fields.values()), strict=True))))
+    fields = list(zip(paths, map(context.expression, options.fields.values()), strict=True))
+    return nullcontext(Set(fields, keeps_capitals=context.passes_headers))
 
 
 @hook

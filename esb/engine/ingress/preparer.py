@@ -21,6 +21,7 @@ from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
+from esb.message.passed_headers import header_forms
 from esb.message.source_names import SOURCE_KEY, source_number
 from esb.plugin.sources import Incoming
 
@@ -315,6 +316,8 @@ class Preparer:
                 headers[lowered] = value
             elif lowered == HOPS_HEADER and value.isdecimal():
                 hops = int(value[:4])
+        if (headers or incoming.header_types) and self._last_planner and self._last_planner.route.passes_headers:
+            headers.update(header_forms(incoming.headers, incoming.header_types))
         if hops:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:

@@ -174,6 +174,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """All targets that a message may reach."""
     is_ordered: bool = False
     """Whether one of them has `order_by`."""
+    passes_headers: bool = False
+    """See `Config.passes_headers`."""
     taps: Mapping[str, CompiledTarget] = {}
     """The targets of copies that steps send aside."""
     hide: tuple[str, ...] = ()
@@ -303,6 +305,7 @@ class RouteCompiler:
             format=self._environment.format,
             targets=targets,
             is_ordered=any(one.order_by is not None for name, one in self._config.targets.items() if name in targets),
+            passes_headers=self._config.passes_headers,
             taps=await self._compile_taps(spec),
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,

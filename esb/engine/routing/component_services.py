@@ -342,6 +342,7 @@ class BusServices(Services):
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
+            passes_headers=self.config.passes_headers,
             is_traced=self.config.bus.tracing is not None,
         )
 

@@ -1,0 +1,215 @@
+"""The option `pass_headers` of targets. The headers of a message are texts with names in lower case. Where a
+configuration passes headers on, one more header keeps their first names and their types, and no value."""
+
+from __future__ import annotations
+
+import logging
+import re
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from fnmatch import translate
+from functools import lru_cache
+from typing import Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from esb.message.message import Delivery
+
+FORMS_HEADER: Final = "esb-header-forms"
+"""A JSON object with the name and the type of each header that had capitals or was no text."""
+KAFKA_NAMES_HEADER: Final = "kafka-header-names"
+"""A JSON object with the names that the headers had in their Kafka record."""
+LEFT_OUT: Final = "(left out)"
+"""Stands for the name of a header in the record of an attempt. Its value names the headers that were not sent."""
+MAX_LOGGED_NAMES: Final = 200
+
+HeaderKind = Literal["text", "number", "boolean", "bytes", "escaped bytes", "json", "lost"]
+
+_CONTROL: Final = re.compile(r"[\0-\x08\n-\x1f]")
+_ESCAPED_BYTE: Final = re.compile(rb"\\x([89a-f][0-9a-f])")
+_FITS: Final = {
+    "number": re.compile(r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,4})?").fullmatch,
+    "boolean": re.compile("true|false").fullmatch,
+}
+
+
+class HeaderType(Struct, frozen=True):
+    """The type that a header had at its source. "bytes" are spelled in Base64, with or without `base64:` before it;
+    "escaped bytes" as UTF-8, with `\\xNN` for other bytes. A "lost" header could not be read."""
+
+    kind: HeaderKind
+    native: str = ""
+    """The type in the words of the protocol, for a target of the same protocol: `amqp:I`."""
+    text: str | None = None
+    """The text of a header that `Incoming.headers` lacks. The message gets it only where headers are passed on."""
+
+
+class PassedHeader(Struct, frozen=True):
+    """A header for a target. A protocol without types sends `text`."""
+
+    name: str
+    text: str
+    kind: HeaderKind = "text"
+    native: str = ""
+
+    @property
+    def data(self) -> bytes:
+        """The value in bytes. A text that a step has written in place of bytes is taken as it is."""
+        data = self.text.encode("utf-8", "backslashreplace")
+        if self.kind == "escaped bytes":
+            return _ESCAPED_BYTE.sub(lambda found: bytes.fromhex(found[1].decode()), data)
+        try:
+            return b64decode(data.removeprefix(b"base64:"), validate=True) if self.kind == "bytes" else data
+        except ValueError:
+            return data
+
+
+class PassedHeaders(Struct, frozen=True):
+    """The headers to send, in their order, and the names of those that are left out, each with its reason."""
+
+    headers: Sequence[PassedHeader] = ()
+    left_out: Mapping[str, str] = {}
+
+    @property
+    def texts(self) -> dict[str, str]:
+        return {header.name: header.text for header in self.headers}
+
+    @property
+    def remark(self) -> dict[str, str]:
+        """An entry for the headers of `Exchange.request` that names the headers left out; empty without any."""
+        names = ", ".join(f"{name} ({reason})" for name, reason in self.left_out.items())
+        return {LEFT_OUT: names} if names else {}
+
+
+class HeaderFilter:
+    """Chooses the headers that a target passes on. `patterns` are the value of its option `pass_headers`; a filter
+    without any is false. `refusal` returns why the protocol cannot carry a header, or "". With `repeats` a name may
+    occur several times. Without `restores` only the headers of Kafka get their first names back."""
+
+    def __init__(
+        self,
+        patterns: Sequence[str],
+        log: logging.Logger | logging.LoggerAdapter[logging.Logger],
+        *,
+        refusal: Callable[[PassedHeader], str] = lambda header: "",
+        repeats: bool = False,
+        restores: bool = True,
+    ) -> None:
+        self._is_used = bool(patterns)
+        self._passes = _matcher(patterns)
+        self._log = log
+        self._refusal = refusal
+        self._repeats = repeats
+        self._restores = restores
+        self._logged: set[str] = set()
+
+    def __bool__(self) -> bool:
+        return self._is_used
+
+    def select(self, delivery: Delivery, own: Iterable[str] = (), room: int | None = None) -> PassedHeaders:
+        """The headers of the message that pass, `room` at most. `own` are the names of the headers that the target
+        writes itself, which win. The log names each header that is left out, once."""
+        taken = {name.lower() for name in own}
+        chosen: list[PassedHeader] = []
+        left_out: dict[str, str] = {}
+        found = [one for one in _restored(delivery.headers, self._restores) if self._passes(one.name)]
+        last = {} if self._repeats else {header.name: header for header in found}
+        for header in found:
+            if header.name.lower() in taken:
+                continue
+            if reason := self._reason(header, last, is_full=room is not None and len(chosen) >= room):
+                left_out[_CONTROL.sub("?", header.name)] = reason
+            else:
+                chosen.append(header)
+        for name, reason in left_out.items():
+            if name not in self._logged and len(self._logged) < MAX_LOGGED_NAMES:
+                self._logged.add(name)
+                self._log.warning('D550 the header "%.200s" is left out: %s', name, reason)
+        return PassedHeaders(chosen, left_out)
+
+    def _reason(self, header: PassedHeader, last: Mapping[str, PassedHeader], *, is_full: bool) -> str:
+        if header.kind == "lost":
+            return "its source could not read it"
+        if last.get(header.name, header) is not header:
+            return "only its last value is sent"
+        return self._refusal(header) or ("the target takes no more headers" if is_full else "")
+
+
+_Form = tuple[str, HeaderKind, str]
+_decode_forms = msgspec.json.Decoder(dict[str, _Form]).decode
+_decode_names = msgspec.json.Decoder(dict[str, str]).decode
+
+
+def header_forms(headers: Mapping[str, str], types: Mapping[str, HeaderType]) -> dict[str, str]:
+    """The headers that a message gets beside those of its source, so that a target can restore names and types."""
+    more: dict[str, str] = {}
+    forms: dict[str, _Form] = {name.lower(): (name, "text", "") for name in headers if name != name.lower()}
+    for name, type_ in types.items():
+        lowered = name.lower()
+        forms[lowered] = (name, type_.kind, type_.native)
+        if type_.text is not None and not lowered.startswith("esb-"):
+            more[lowered] = type_.text
+    if forms:
+        more[FORMS_HEADER] = _encode(forms)
+    elif FORMS_HEADER in headers:  # an event of a topic
+        more[FORMS_HEADER] = headers[FORMS_HEADER]
+    return more
+
+
+def with_header_names(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
+    """The headers, with these spellings of names for `pass_headers`."""
+    forms = dict(_forms_of(headers.get(FORMS_HEADER, "{}")))
+    for name in names:
+        forms[name.lower()] = (name, *forms.get(name.lower(), (name, "text", ""))[1:])
+    return {**headers, FORMS_HEADER: _encode(forms)}
+
+
+def _encode(forms: Mapping[str, _Form]) -> str:
+    return msgspec.json.encode(forms).decode()
+
+
+def _matcher(patterns: Sequence[str]) -> Callable[[str], bool]:
+    """Returns whether a name matches one of the patterns. The headers of esb match none."""
+    pattern = re.compile("|".join(map(translate, patterns)) or "(?!)", re.IGNORECASE)
+
+    @lru_cache(1024)
+    def passes(name: str) -> bool:
+        return not name.lower().startswith(("esb-", KAFKA_NAMES_HEADER)) and pattern.match(name) is not None
+
+    return passes
+
+
+@lru_cache(256)
+def _forms_of(text: str) -> Mapping[str, _Form]:
+    try:
+        return _decode_forms(text)
+    except msgspec.DecodeError:
+        return {}
+
+
+@lru_cache(256)
+def _kafka_names_of(text: str) -> Mapping[str, str]:
+    try:
+        return _decode_names(text)
+    except msgspec.DecodeError:
+        return {}
+
+
+def _restored(headers: Mapping[str, str], restores: bool) -> list[PassedHeader]:
+    """The headers with their first names and types. A value that no longer fits its type is a text."""
+    forms = _forms_of(headers[FORMS_HEADER]) if restores and FORMS_HEADER in headers else {}
+    names = _kafka_names_of(headers[KAFKA_NAMES_HEADER]) if KAFKA_NAMES_HEADER in headers else {}
+    if not forms and not names:
+        return [PassedHeader(name, text) for name, text in headers.items()]
+    found = []
+    for name, text in headers.items():
+        first, kind, native = forms.get(name, (name, "text", ""))
+        first = names.get(name, name) if first == name else first
+        if kind == "lost" or (kind in _FITS and not _FITS[kind](text)):
+            kind, native = "text", ""
+        # Any sender can write the names, so they may change only the spelling of a header, and drop its number.
+        own = _CONTROL.sub("?", first.lower())
+        found.append(PassedHeader(first if name == own or name.startswith(f"{own}#") else name, text, kind, native))
+    lost = (form[0] for name, form in forms.items() if form[1] == "lost" and name not in headers)
+    return [*found, *(PassedHeader(name, "", "lost") for name in lost)]
