@@ -288,7 +288,9 @@ class BatchSpec(Struct, frozen=True, forbid_unknown_fields=True):
     """One batch of a target: up to `count` deliveries and `size` bytes, or everything that arrived within `wait`.
     `each` is evaluated for every delivery on the response (`status`, `reply`) and is true when it was accepted; `i`
     is its index in the batch, from 0. `form` is one of `BATCH_FORMS`, or a format with envelopes. With `counter`
-    the envelope gets its control numbers from a counter."""
+    the envelope gets its control numbers from a counter. `envelope` is a document in which `...` stands for the
+    bodies. `results` is the list in the response with a `result` for each delivery: in their order, or found by
+    `item_key` and `result_key`."""
 
     count: Annotated[int, Meta(ge=1, le=1000)] = 200
     size: Size = Size(1_000_000)
@@ -296,6 +298,10 @@ class BatchSpec(Struct, frozen=True, forbid_unknown_fields=True):
     form: str = field(name="as", default="json-array")
     each: Expression | None = None
     counter: bool | None = None
+    envelope: str | None = None
+    results: Expression | None = None
+    item_key: Expression | None = None
+    result_key: Expression | None = None
 
 
 class TargetSpec(ComponentSpec, frozen=True, kw_only=True):

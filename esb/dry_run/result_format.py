@@ -42,7 +42,7 @@ def _list_candidates(
     if batch is None:
         steps = sorted(_list_last_codecs(config, route, target), key=lambda step: not _fits(step, declared))
         yield from ((step.main_value, step.options.codec_options) for step in steps)
-    else:
+    elif batch.envelope is None:
         yield ("json", {"many": True}) if batch.form == "ndjson" else (batch.form, {})
     if declared.format:
         yield declared.format, {}

@@ -177,6 +177,13 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "a warning; it is ignored, or the message fails",
         "an error of `esb check`",
     ),
+    # -- lists
+    "number of results": Difference(
+        "Lists",
+        "`each = 'reply[i].ok'` of a `batch` of 4, for a response with 3 or 5 results",
+        "the results are given out from the first one",
+        "all 4 are parked",
+    ),
     # -- defaults
     "typed_times": Difference(
         "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"

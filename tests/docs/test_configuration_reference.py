@@ -99,6 +99,8 @@ BESIDE = {
     "waive reason": '[[waive]]\ncode = "W302"\nat = "target.erp"\nuntil = 2027-03-31\n{line}',
     "waive until": '[[waive]]\ncode = "W302"\nat = "target.erp"\nreason = "r"\n{line}',
     "batch": '[target.x]\nmemory = "x"\nbatch = {{ {line} }}',
+    "batch item_key": '[target.x]\nmemory = "x"\nbatch = {{ results = "reply", {line} }}',
+    "batch result_key": '[target.x]\nmemory = "x"\nbatch = {{ results = "reply", item_key = "item", {line} }}',
     "batch counter": '[target.x]\nmemory = "x"\nbatch = {{ as = "x12", {line} }}',
     "target probe_every": '[target.x]\nmemory = "x"\nopen_after = 5\n{line}',
     "target partitions": '[target.x]\nmemory = "x"\norder_by = "{{body.id}}"\n{line}',

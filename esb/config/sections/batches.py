@@ -8,12 +8,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.model import BATCH_FORMS, BatchSpec, Config, Place, TargetSpec
-from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
+from esb.message.batch_envelope import BatchEnvelope
 from esb.plugin.option_types import NameTemplate, Template
 
 MAX_WAIT_S = 600
@@ -35,6 +36,8 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
         context.report_invalid((*here, "wait"), f"wait is too long: {found.wait}", hint)
     if found is not None:
         found = _with_counter(context, found, here)
+        _check_envelope(context, found, here, has_form="as" in given)
+        _check_keys(context, found, here)
     if found is None or found.form in BATCH_FORMS:
         return found
     forms = [*BATCH_FORMS, *context.components.envelope_formats()]
@@ -43,6 +46,26 @@ def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) ->
             (*here, "as"), f'a batch cannot be sent as "{found.form}"', suggest_word(found.form, forms)
         )
     return found
+
+
+def _check_envelope(context: ParseContext, batch: BatchSpec, place: Place, *, has_form: bool) -> None:
+    if batch.envelope is None:
+        return
+    try:
+        format = BatchEnvelope.parse(batch.envelope).format
+    except ValueError as error:
+        hint = """write '{"records": [...]}' or '<Orders>...</Orders>'"""
+        context.report_invalid((*place, "envelope"), f"the envelope is invalid: {error}", hint)
+        return
+    if has_form and (format, batch.form) != ("json", "json-array"):
+        context.report_invalid((*place, "as"), "the envelope decides how the bodies are joined", "leave as out")
+
+
+def _check_keys(context: ParseContext, batch: BatchSpec, place: Place) -> None:
+    if batch.item_key is not None and batch.results is None:
+        context.report_invalid((*place, "item_key"), "item_key needs results", "write results = 'reply.records'")
+    if batch.result_key is not None and batch.item_key is None:
+        context.report_invalid((*place, "result_key"), "result_key needs item_key", "write item_key = 'item.id'")
 
 
 def _with_counter(context: ParseContext, batch: BatchSpec, place: Place) -> BatchSpec:
@@ -62,14 +85,21 @@ def _with_counter(context: ParseContext, batch: BatchSpec, place: Place) -> Batc
 
 
 def check_batches(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Checks `each`, and reports batches whose deliveries differ in more than their bodies, or whose response a
-    sender or a step waits for."""
+    """Checks the expressions, and reports batches whose deliveries differ in more than their bodies, or whose response
+    a sender or a step waits for."""
     for target in config.targets.values():
         if target.batch is None:
             continue
         here: Place = (*target.place, "batch")
-        if target.batch.each is not None:
-            expressions.check(target.batch.each, (*here, "each"), template=False, scope="batch")
+        scopes: Mapping[str, Scope] = {
+            "each": "batch" if target.batch.results is None else "batch result",
+            "results": "answer",
+            "item_key": "batch item",
+            "result_key": "result",
+        }
+        for key, scope in scopes.items():
+            if (text := getattr(target.batch, key)) is not None:
+                expressions.check(text, (*here, key), template=False, scope=scope)
         for reason, hint in _find_conflicts(config, target):
             diagnostics.add(here, "E640", f'target "{target.name}" cannot have a batch: {reason}', hint, key=True)
 
@@ -88,13 +118,15 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
         hint = "call a target without batch"
         if any(source.reply.kind == "from" and source.reply.target == target.name for source in route.sources):
             yield f"the senders of {route.name} get its response", hint
-        if any(target.name in step.callees for step in steps_before_delivery(route, config.targets)):
+        is_called = any(target.name in step.callees for step in steps_before_delivery(route, config.targets))
+        if is_called and target.batch is not None and target.batch.results is None:
+            hint = f"write results = 'reply' in batch, so that each message gets its own result, or {hint}"
             yield f"a step of {route.name} calls it", hint
 
 
 def _depends_on_message(value: object, batch: BatchSpec | None) -> bool:
     """Whether the options use the message. The file of an envelope may: it needs a unique name, which `{message.id}` of
     its first message gives."""
-    if isinstance(value, NameTemplate) and batch is not None and batch.form not in BATCH_FORMS:
+    if isinstance(value, NameTemplate) and batch is not None and (batch.envelope or batch.form not in BATCH_FORMS):
         return "{" in value.replace("{message.id}", "")
     return isinstance(value, Template) and "{" in value

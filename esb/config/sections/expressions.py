@@ -26,7 +26,7 @@ from esb.plugin.option_types import QuotedText
 from esb.plugin.registry import Registry
 from esb.redaction import Secrets, is_secret
 
-Scope = Literal["message", "item", "answer", "batch", "source"]
+Scope = Literal["message", "item", "answer", "batch", "batch item", "batch result", "result", "source"]
 MESSAGE_VARIABLES: Final = frozenset(
     {"body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "local"}
 )
@@ -35,6 +35,9 @@ _VARIABLES: Final[Mapping[Scope, frozenset[str]]] = {
     "item": MESSAGE_VARIABLES | {"item"},
     "answer": frozenset({"status", "reply", "var"}),
     "batch": frozenset({"status", "reply", "i", "var"}),
+    "batch result": frozenset({"status", "reply", "i", "result", "var"}),
+    "batch item": frozenset({"item", "var"}),
+    "result": frozenset({"result", "var"}),
     "source": frozenset({"state", "status", "header", "body", "item", "Link"}),
 }
 """The variables of an expression by scope: about a message, in a map that `each` uses, in a target's `ok`, in the
@@ -48,6 +51,7 @@ _SCOPE_HINTS: Final = {
     "index": "index exists only in a map that each uses",
     "outer": "outer exists only in a map that each uses",
     "group": "group exists only in a map that each uses with by",
+    "result": "result exists only in each and result_key of a batch with results",
     "status": "status and reply exist only in the ok of a target",
     "reply": "status and reply exist only in the ok of a target",
 }
@@ -143,7 +147,7 @@ class ExpressionChecker:
         """Like `parse_all`, also for an expression over an item or over a response."""
         if template:
             return self.parse_all(text, True)
-        found = self.parse_expression(text, "item") or self.parse_expression(text, "batch")
+        found = self.parse_expression(text, "item") or self.parse_expression(text, "batch result")
         return [] if found is None else [found]
 
     def check(

@@ -11,6 +11,7 @@ import msgspec
 
 from esb.config.model import BATCH_FORMS, TargetSpec
 from esb.errors import MessageError, Rejected
+from esb.message.batch_envelope import BatchEnvelope, xml_element
 from esb.message.message import HOPS_HEADER, Delivery, hops_of
 from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec
 
@@ -37,6 +38,8 @@ def batch_id(deliveries: Sequence[str], target: str) -> str:
 
 def joiner_for(form: str, target: TargetSpec, open_codec: Callable[[str, Mapping[str, Any]], Codec]) -> BodyJoiner:
     """The joiner of `as = form`. A format has the options of the target's last `write` of that format."""
+    if target.batch is not None and target.batch.envelope is not None:
+        return _Enclosed(BatchEnvelope.parse(target.batch.envelope))
     if form in BATCH_FORMS:
         return _Lines() if form == "lines" else _Documents(as_array=form == "json-array")
     writes = [step.options for step in target.do if step.effect.body == "written" and step.main_value == form]
@@ -87,6 +90,24 @@ class _Documents:
         if self._as_array:
             return Joined(b"[" + b",\n".join(found) + b"]", "application/json")
         return Joined(b"\n".join(found) + b"\n", "application/x-ndjson")
+
+
+class _Enclosed:
+    """Writes the bodies into the `envelope` of the configuration."""
+
+    def __init__(self, envelope: BatchEnvelope) -> None:
+        self._envelope = envelope
+
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        envelope = self._envelope
+        if envelope.format == "json":
+            content = (await _Documents(as_array=True).join(name, deliveries, bodies)).content[1:-1]
+        else:
+            try:
+                content = b"\n".join(map(xml_element, bodies, (item.media_type for item in deliveries)))
+            except ValueError as error:
+                raise Rejected(f"a body of the batch is no XML element: {error}", code="D640") from error
+        return Joined(envelope.head + content + envelope.foot, f"application/{envelope.format}")
 
 
 class _Lines:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -13,55 +13,21 @@ from esb.config.model import BatchSpec, TargetSpec
 from esb.config.policies.retry import Failure, classify
 from esb.engine.delivery.batch_body import BodyJoiner, batch_id, join_deliveries
 from esb.engine.delivery.batch_collector import BatchCollector
+from esb.engine.delivery.batch_results import BatchResults, is_of_one_route
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.lane_context import DeliveryQueue
-from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter, RefusedInBatch
+from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter
 from esb.engine.delivery.sender import Result, Sender, SendWrapper
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.records import AttemptRecord, Settlement
 from esb.engine.store.store import Store
-from esb.errors import ExpressionError
-from esb.message.diff import TreeReader
 from esb.message.message import Delivery
-from esb.plugin.context import Program
-from esb.plugin.targets import BatchTarget, Receipt
+from esb.plugin.targets import BatchTarget
 
 log = logging.getLogger("esb.delivery")
-
-
-class BatchResults:
-    """Reads the result of each delivery from the answer to a batch. Without the expression `each` all deliveries have
-    the result of the batch."""
-
-    def __init__(self, each: Program | None, read: TreeReader) -> None:
-        self._each = each
-        self._read = read
-
-    def of(self, batch: Batch, receipt: Receipt | None) -> Sequence[Result]:
-        """The result of each delivery. A refusal always has the beginning of the response, which explains it."""
-        name = f"{len(batch.rows)} in batch {batch.id}"
-        note = name if receipt is None else f"{name}: {receipt.note[:200]}"
-        accepted = Receipt(note=note if _is_of_one_route(batch) else name)
-        if self._each is None:
-            return [accepted] * len(batch.rows)
-        reply = None if receipt is None else receipt.reply
-        variables: Mapping[str, Any] = (
-            {} if reply is None else {"status": reply.status, "reply": self._read(reply.body, reply.media_type)}
-        )
-        return [_result(self._each, {**variables, "i": at}, accepted, note, batch.id) for at in range(len(batch.rows))]
-
-
-def _result(each: Program, variables: Mapping[str, Any], accepted: Receipt, note: str, batch: str) -> Result:
-    try:
-        reason = "" if each.evaluate(variables) is True else "`each` is false"
-    except ExpressionError as error:
-        reason = f"`each` cannot be decided: {error}"
-    if not reason:
-        return accepted
-    return RefusedInBatch(f"{reason} for place {variables['i']} of {note}", batch)
 
 
 class BatchDeliveries:
@@ -94,6 +60,7 @@ class BatchDeliveries:
         self._builder = builder
         self._results = results
         self._joiner = joiner
+        self._must_join = spec.envelope is not None or spec.results is not None
         self._target = target.name
         self._concurrency = target.concurrency
         self._clock = clock
@@ -136,7 +103,7 @@ class BatchDeliveries:
                 await self._builder.check_body(row)
         deliveries = [self._builder.build(row) for row in batch.rows]
         target: Any = self._connection.target
-        if isinstance(target, BatchTarget):
+        if isinstance(target, BatchTarget) and not self._must_join:
             if any(self._wrapper.applies_to(row.media) for row in batch.rows):
                 return await self._wrapper.send_many(deliveries, batch.rows, partial(self._deliver_many, target, task))
             return await self._deliver_many(target, task, deliveries)
@@ -147,7 +114,7 @@ class BatchDeliveries:
         deliver = partial(self._connection.deliver, task=task)
         is_wrapped = self._wrapper.applies_to(joined.media_type)
         receipt = await (self._wrapper.send(joined, batch.rows, deliver) if is_wrapped else deliver(joined))
-        return self._results.of(batch, receipt)
+        return await self._results.of(batch, deliveries, receipt)
 
     async def _deliver_many(
         self, target: BatchTarget, task: asyncio.Task[Any], deliveries: Sequence[Delivery]
@@ -163,7 +130,7 @@ class BatchDeliveries:
         if len(batch.rows) > 1 and failure.kind in ("permanent", "fault"):
             self._halve(batch, failure, started, outcomes)
             return
-        mask, keeps_evidence = outcomes.mask_for(*batch.rows), _is_of_one_route(batch)
+        mask, keeps_evidence = outcomes.mask_for(*batch.rows), is_of_one_route(batch)
         for number, row in enumerate(batch.rows):
             outcomes.failed(
                 row, error, started, BatchFailure(batch.id, number == 0, mask, keeps_evidence=keeps_evidence)
@@ -206,11 +173,6 @@ class BatchDeliveries:
             for row in reversed(half.rows):
                 row.batch = half.id
                 self.queue.requeue(row)
-
-
-def _is_of_one_route(batch: Batch) -> bool:
-    """Whether the members may keep the response. A user may have the right to see only one route's payloads."""
-    return len({row.route for row in batch.rows}) == 1
 
 
 def _is_from_broker(batch: Batch) -> bool:

@@ -7,7 +7,8 @@ from functools import partial
 
 from esb.config.model import Config, TargetSpec
 from esb.engine.delivery.batch_body import joiner_for
-from esb.engine.delivery.batch_deliveries import BatchDeliveries, BatchResults
+from esb.engine.delivery.batch_deliveries import BatchDeliveries
+from esb.engine.delivery.batch_results import BatchResults
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, compile_templates
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings, TargetFailurePolicy
@@ -23,7 +24,6 @@ from esb.engine.delivery.target_group import TargetGroup
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
-from esb.message.diff import answer_reader
 from esb.plugin import blocking_adapter
 
 
@@ -64,8 +64,7 @@ def make_lane(
             appends="appends" in spec.traits and not policy.recorded_begins(),  # a crash would park all of them
         )  # fmt: skip
     if spec.batch is not None and not spec.members:
-        each = None if spec.batch.each is None else services.expression(spec.batch.each)
-        results = BatchResults(each, answer_reader(services.codec))
+        results = BatchResults(spec.batch, services)
         grouping = BatchDeliveries(
             queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
             spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, wrapper=wrapper,

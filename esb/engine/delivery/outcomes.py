@@ -67,8 +67,8 @@ class BatchFailure(Struct, frozen=True):
 class RefusedInBatch(Rejected):
     """The target has taken a batch without this delivery. The delivery leaves the batch, and its attempt names it."""
 
-    def __init__(self, message: str, batch: str) -> None:
-        super().__init__(message, code="D641")
+    def __init__(self, message: str, batch: str, code: str = "D641") -> None:
+        super().__init__(message, code=code)
         self.batch = batch
 
 

@@ -1,0 +1,108 @@
+"""The `envelope` of a batch, and the result that each of its deliveries gets."""
+
+from __future__ import annotations
+
+import json
+from xml.etree import ElementTree
+
+import pytest
+
+from esb import Reply
+from esb.config.loader import load_with_problems
+from esb.engine.store.journeys import list_deliveries
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import open_harness, write_config
+
+RECORDS = """envelope = '{"allOrNone":false,"note":"[...]","records":[...]}', results = 'reply'"""
+BY_KEY = "results = 'reply', item_key = 'item.n', result_key = 'result.n', each = 'result.ok'"
+
+
+def config_text(batch, format=2):
+    return f"""
+esb = {format}
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+batch = {{ count = 3, {batch} }}
+[route.r]
+from = {{ memory = "in" }}
+to = ["erp"]
+"""
+
+
+async def send_three(bus, response):
+    """The state and the reason of each delivery, in the order of the messages."""
+    bus.targets["erp"].answer(Reply(body=json.dumps(response).encode()))
+    sent = [await bus.send("r", json.dumps({"n": number})) for number in range(3)]
+    await bus.advance(600)
+    rows = await bus.bus.store.query(list_deliveries)
+    assert len(bus.targets["erp"].received) == 1
+    return [next((row.state, row.reason) for row in rows if row.id.startswith(item.id)) for item in sent]
+
+
+async def test_the_bodies_stand_in_the_envelope_and_a_refusal_has_its_own_result():
+    async with open_harness(config_text(f"{RECORDS}, each = 'result.ok'")) as bus:
+        ends = await send_three(bus, [{"ok": True, "id": "first"}, {"ok": False, "why": "no name"}, {"ok": True}])
+        sent = json.loads(bus.targets["erp"].received[0].body)
+    assert sent == {"allOrNone": False, "note": "[...]", "records": [{"n": 0}, {"n": 1}, {"n": 2}]}
+    assert [state for state, _ in ends] == ["delivered", "dead", "delivered"]
+    assert "no name" in ends[1][1]
+    assert "first" not in ends[1][1]
+
+
+@pytest.mark.parametrize("batch", [RECORDS, f"{RECORDS}, each = 'result.ok'", "each = 'reply[i].ok'"])
+@pytest.mark.parametrize("response", [[{"ok": True}] * 2, [{"ok": True}] * 4, [], {"ok": True}, None])
+async def test_another_number_of_results_parks_the_batch(batch, response):
+    async with open_harness(config_text(batch)) as bus:
+        assert [state for state, _ in await send_three(bus, response)] == ["parked"] * 3
+
+
+async def test_format_1_gives_out_too_few_results_and_warns(caplog):
+    async with open_harness(config_text("each = 'reply[i].ok'", 1)) as bus:
+        assert [state for state, _ in await send_three(bus, [{"ok": True}] * 2)] == ["delivered", "delivered", "dead"]
+    assert "all 4 are parked" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("response", "states"),
+    [
+        ([{"n": "2", "ok": True}, {"n": 1.0, "ok": True}, {"n": 0, "ok": False}], "dead delivered delivered"),
+        ([{"n": 2, "ok": True}, {"n": 9, "ok": True}, {"ok": True}], "dead dead delivered"),
+        ([{"n": 0, "ok": True}, {"n": 0, "ok": False}, {"n": 1, "ok": True}], "dead delivered dead"),
+    ],
+)
+async def test_results_are_found_by_their_keys(response, states):
+    async with open_harness(config_text(BY_KEY)) as bus:
+        assert [state for state, _ in await send_three(bus, response)] == states.split()
+
+
+async def test_xml_bodies_of_any_encoding_become_elements_of_the_root_and_others_are_left_out():
+    declared = '<?xml version="1.0" encoding="{}"?>\n<Order>Müller</Order>'
+    good = [declared.format(name).encode(name) for name in ("ISO-8859-1", "UTF-16")]
+    good.append("<Order>Müller</Order>".encode("utf-8-sig"))
+    async with open_harness(config_text("envelope = '<Orders>...</Orders>'")) as bus:
+        for body in (*good, b"<Order/><Order/>", b"</Orders>", b"<!DOCTYPE Order><Order/>"):
+            await bus.send("r", body)
+        await bus.advance(10)
+        (call,) = bus.targets["erp"].received
+        assert [order.text for order in ElementTree.fromstring(call.body)] == ["Müller"] * 3
+        assert len(await bus.bus.store.query(list_deliveries, state="dead")) == 3
+
+
+@pytest.mark.parametrize(
+    ("batch", "text"),
+    [
+        ("""envelope = '{"records": []}'""", "0 places"),
+        ("""envelope = '{"a": [...], "b": [...]}'""", "2 places"),
+        ("envelope = '{records: [...]}'", "not JSON"),
+        ("envelope = '<a>...</b>'", "not XML"),
+        ("envelope = '<a>...</a>', as = 'lines'", "leave as out"),
+        ("each = 'result.ok'", "batch with results"),
+        ("item_key = 'item.n'", "needs results"),
+        ("results = 'reply', result_key = 'result.n'", "needs item_key"),
+    ],
+)
+def test_the_check_refuses(tmp_path, batch, text):
+    _, problems = load_with_problems(write_config(tmp_path, config_text(batch), {}), load_plugins(), {})
+    assert text in " ".join(f"{problem.message} {problem.hint}" for problem in problems)
