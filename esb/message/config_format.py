@@ -194,6 +194,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "hashes, which may repeat",
         "1, 2, 3 and so on, as with `counter = true`",
     ),
+    "encoding of an object": Difference(
+        "Defaults",
+        "an object of the source `s3` with `Content-Encoding: gzip`, in a route without `read`",
+        "stays packed",
+        "is unpacked",
+    ),
 }
 """All differences, by the name that the code uses for each."""
 

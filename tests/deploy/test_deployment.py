@@ -503,6 +503,12 @@ def test_the_nightly_unit_runs_commands_that_exist() -> None:
     assert (backup.params["keep"], account.params["file"]) == (14, Path("/etc/esb/routes.toml"))
 
 
+def test_the_nightly_unit_has_the_credentials_of_the_bus() -> None:
+    lines = (ROOT / "deploy" / "esb-nightly.service").read_text().splitlines()
+    loaded = [line.partition("=")[2] for line in lines if line.startswith("LoadCredential=")]
+    assert loaded == unit()["LoadCredential"]
+
+
 def test_the_unit_starts_what_the_command_line_knows_and_waits_longer_than_the_bus() -> None:
     reported = unit()
     (start,) = reported["ExecStart"]

@@ -16,7 +16,7 @@ from esb_plugins.adapters.aws import (
     sqs_target,
 )
 from esb_plugins.adapters.aws.options import place_of, remotes_of
-from esb_plugins.adapters.aws.s3_objects import check_bucket, probe_bucket
+from esb_plugins.adapters.aws.s3_objects import bucket_warnings, check_bucket, probe_bucket
 from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag, queue_place
 from esb_plugins.file_kit.unpacking import file_fields
 from msgspec.structs import replace
@@ -32,7 +32,7 @@ _HEAD: Final = (
 _SAMPLE: Final = Sample(
     body=b'{"id":"A-1"}', other=b'{"id":"A-2"}', media_type="application/json", secret=peers.SECRET, login="access"
 )
-_OBJECT_FIELDS: Final = ["path", "folder", "mtime", "bucket", "key", "content_type"]
+_OBJECT_FIELDS: Final = ["path", "folder", "mtime", "bucket", "key", "content_type", "content_encoding", "left_out"]
 _MESSAGE_FIELDS: Final = ["queue", "message_id", "group", "deduplication_id", "redelivered", "timestamp", "attributes"]
 _EVENT_FIELDS: Final = ["queue", "id", "source", "detail_type", "time", "account", "region", "resources", "replay_name"]
 _BATCH_CONCURRENCY: Final = 40
@@ -52,7 +52,7 @@ SQS_SOURCE: Final = Component(
     kind="source",
     name="sqs",
     about="Reads a queue of Amazon SQS, and deletes each message when it is stored",
-    options=sqs_source.QueueOptions,
+    options=sqs_source.SqsSourceOptions,
     main="queue",
     source_fields=lambda options: _MESSAGE_FIELDS,
     calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
@@ -94,7 +94,8 @@ EVENTBRIDGE_SOURCE: Final = replace(
     name="eventbridge",
     source_fields=lambda options: _EVENT_FIELDS,
     about="Reads the events that a rule of Amazon EventBridge puts into a queue of SQS",
-    open=partial(sqs_source.open_source, convert=eventbridge_source.to_incoming),
+    options=sqs_source.QueueOptions,
+    open=partial(sqs_source.open_queue_source, convert=eventbridge_source.to_incoming),
     sample=replace(_SAMPLE, source_peer=partial(peers.sqs_source_peer, wrap=peers.as_event)),
     example=_source_example('eventbridge = "order-events"'),
 )
@@ -132,6 +133,7 @@ S3_SOURCE: Final = Component(
     needs=_NEEDS,
     reach=Reach.nothing,
     check=s3_source.check_options,
+    warnings=bucket_warnings,
     exclusive_names=s3_source.exclusive_names,
     probe=s3_source.probe,
     placement="one node",
@@ -150,6 +152,7 @@ S3_TARGET: Final = Component(
     needs=_NEEDS,
     reach=Reach.nothing,
     check=check_bucket,
+    warnings=bucket_warnings,
     probe=probe_bucket,
     responds=lambda options: "no",
     idempotent="by id",

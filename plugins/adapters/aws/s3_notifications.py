@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, ExitStack
 from posixpath import dirname
@@ -29,13 +31,35 @@ RETRY_DELAY_S: Final = 1.0
 RECONNECT_DELAY_S: Final = 5.0
 PROBLEM_LIFETIME_S: Final = 900.0
 """A problem is shown for so long, unless its notification comes again and succeeds."""
+MAX_REMEMBERED_PATHS: Final = 10_000
+_OTHER_RECORDS: Final = frozenset({
+    "BucketCreated", "BucketRemoved", "IntelligentTiering", "LifecycleExpiration", "LifecycleTransition",
+    "ObjectAccessed", "ObjectAcl", "ObjectLifecycle", "ObjectRemoved", "ObjectRestore", "ObjectTagging",
+    "ObjectTransition", "ReducedRedundancyLostObject", "Replication", "Scanner",
+})  # fmt: skip
+"""The kinds of events of S3, MinIO and Ceph that announce no new object."""
+_OTHER_EVENTS: Final = frozenset({
+    "Object ACL Updated", "Object Access Tier Changed", "Object Deleted", "Object Restore Completed",
+    "Object Restore Expired", "Object Restore Initiated", "Object Storage Class Changed", "Object Tags Added",
+    "Object Tags Deleted",
+})  # fmt: skip
+"""The same in EventBridge."""
+
+
+class UnknownEvent(ValueError):
+    """An event that may or may not announce an object."""
+
+    def __init__(self, kind: str) -> None:
+        super().__init__(f'the kind of event "{one_line(kind)}" is not known')
 
 
 def announced_paths(body: str) -> list[str]:
     """The new objects in a notification of S3, also inside one of SNS or as an event of EventBridge. Raises ValueError
-    for any other text."""
+    for any other text, and for an unknown kind of event."""
     try:
         return _paths(msgspec.json.decode(body))
+    except UnknownEvent:
+        raise
     except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
         raise ValueError("it is no notification of S3") from None
 
@@ -46,12 +70,23 @@ def _paths(notification: Any) -> list[str]:
     if notification.get("Event") == "s3:TestEvent":
         return []
     if notification.get("source") == "aws.s3":
-        if notification["detail-type"] != "Object Created":
+        if (kind := notification["detail-type"]) in _OTHER_EVENTS:
             return []
+        if kind != "Object Created":
+            raise UnknownEvent(str(kind))
         bucket, key = notification["detail"]["bucket"]["name"], notification["detail"]["object"]["key"]
         return [f"/{bucket}/{spelling}" for spelling in dict.fromkeys([unquote_plus(key), key])]  # both occur
-    created = [record["s3"] for record in notification["Records"] if "ObjectCreated:" in record["eventName"]]
+    if not notification["Records"]:
+        raise ValueError("no records")
+    created = [record["s3"] for record in notification["Records"] if _is_creation(record["eventName"])]
     return [f"/{item['bucket']['name']}/{unquote_plus(item['object']['key'])}" for item in created]
+
+
+def _is_creation(event: str) -> bool:
+    kind = event.removeprefix("s3:").partition(":")[0]
+    if kind != "ObjectCreated" and kind not in _OTHER_RECORDS:
+        raise UnknownEvent(event)
+    return kind == "ObjectCreated"
 
 
 class NotifiedSource:
@@ -73,10 +108,13 @@ class NotifiedSource:
         self._log = context.logger("aws")
         self._disposal = Disposal(options, context)
         self._problems: dict[str, tuple[float, str]] = {}
+        self._stored: deque[str] = deque(maxlen=MAX_REMEMBERED_PATHS)
+        self._gone = 0
 
     async def run(self, accept: Accept, /) -> None:
         while True:
             try:
+                await self._session.check_bucket()
                 async with self._connect() as leases:
                     while leases.lost is None:
                         self._report()
@@ -111,25 +149,45 @@ class NotifiedSource:
                 await self._context.clock.sleep(max(RETRY_DELAY_S, getattr(error, "retry_after", 0)))
 
     async def _store(self, queue: str, message: SqsMessage, accept: Accept) -> list[str]:
-        """Returns the problems. A message that is no notification is quarantined."""
+        """Returns the problems. A message that is not understood is quarantined."""
         try:
             paths = announced_paths(message["Body"])
         except ValueError as error:
-            invalid = replace(to_incoming(queue, message), can_reject=False, problem=Problem("M960", str(error)))
-            [outcome] = await accept.many([invalid])
-            if isinstance(outcome, Refusal | StoreError):
-                raise outcome from None
-            return [f"a message of {queue} is not stored: {outcome}"] if isinstance(outcome, Exception) else []
-        problems = Problems()
+            return await _quarantine(queue, message, str(error), accept)
+        problems, gone = Problems(), []
         for path in paths:
             if not self._reads(path):
                 self._log.info("%s was announced, and is not for this source", one_line(path, len(path)))
                 continue
             try:
-                await self._store_object(path, problems, accept)
+                if not await self._store_object(path, problems, accept):
+                    gone.append(path)
             except (Refused, OSError) as error:
                 problems.add(path, f"cannot be read: {describe(error)}")
-        return problems.found
+        if problems.found:
+            return problems.found
+        self._count_gone(gone)
+        reason = next(filter(None, map(self._why_unreadable, paths)), "")
+        return await _quarantine(queue, message, reason, accept) if reason else []
+
+    def _why_unreadable(self, path: str) -> str:
+        """The reason why an announced object is out of reach, unless the options of the source leave it out."""
+        if not path.startswith(f"{self._session.home}/"):
+            return f"it announces {one_line(path, 200)}, and the source reads the bucket {self._session.home[1:]}"
+        if "//" in path and self._reads(re.sub("//+", "/", path)):
+            return f'it announces {one_line(path, 200)}, and keys with "//" are not read'
+        return ""
+
+    def _count_gone(self, paths: list[str]) -> None:
+        """An object that this source has just stored is not missed. The two spellings of a key count once."""
+        for path in paths:
+            decoded = unquote_plus(path)
+            if path in self._stored or decoded in self._stored or (decoded != path and decoded in paths):
+                continue
+            self._gone += 1
+            self._log.warning("%s was announced, and is gone", one_line(path, len(path)))
+            text = f"announced objects that were gone: {self._gone} since the start, the last is {one_line(path, 200)}"
+            self._problems[""] = (self._context.clock.now(), text)
 
     def _reads(self, path: str) -> bool:
         options, (folder, _, name) = self._options, path.rpartition("/")
@@ -142,13 +200,12 @@ class NotifiedSource:
             folder = dirname(folder)
         return matches(name, options.match)
 
-    async def _store_object(self, path: str, problems: Problems, accept: Accept) -> None:
-        """The id of the message recognises a second notification, so no list of the stored objects is kept."""
+    async def _store_object(self, path: str, problems: Problems, accept: Accept) -> bool:
+        """Returns whether the object is there. The id of its message recognises a second notification."""
         options, session = self._options, self._session
         session.forget()
         if (entry := await session.entry(path)) is None:
-            self._log.warning("%s was announced, and is gone", one_line(path, len(path)))
-            return
+            return False
         if entry.size > options.max_size:
             raise Refused(f"it has {entry.size} bytes, and max_size is {options.max_size}")
         if options.moves and 0 <= (age_s := self._context.clock.now() - entry.mtime) < options.settled:
@@ -157,3 +214,14 @@ class NotifiedSource:
             download = Download(RemoteFile.of(dirname(path), entry), spools, self._context, options)
             fetched = await download.fetch(session, self._root, None)
             await Handover(options, self._context, self._disposal, problems).store(session, [fetched], accept)
+        self._stored.extend({path, unquote_plus(path)})
+        return True
+
+
+async def _quarantine(queue: str, message: SqsMessage, reason: str, accept: Accept) -> list[str]:
+    """Returns the problems. Raises Refusal or StoreError."""
+    invalid = replace(to_incoming(queue, message), can_reject=False, problem=Problem("M960", reason))
+    [outcome] = await accept.many([invalid])
+    if isinstance(outcome, Refusal | StoreError):
+        raise outcome
+    return [f"a message of {queue} is not stored: {outcome}"] if isinstance(outcome, Exception) else []

@@ -6,7 +6,7 @@ import asyncio
 import base64
 import hashlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
@@ -14,7 +14,7 @@ from esb_plugins.adapters.aws.opening import open_service
 from esb_plugins.adapters.aws.options import AwsOptions, check_access, place_of
 from esb_plugins.adapters.aws.service import Response, Service, ServiceError
 
-from esb import Context, DeliveryError, MaybeSent, OptionError, Unauthorized
+from esb import Context, DeliveryError, MaybeSent, OptionError, Unauthorized, Unavailable
 
 MAX_KEY_BYTES: Final = 1024
 PART_BYTES: Final = 8 << 20
@@ -23,6 +23,7 @@ MAX_COPY_BYTES: Final = 5 << 30
 COPY_PART_BYTES: Final = 1 << 30
 ABORT_TIMEOUT_S: Final = 2.0
 _URL: Final = re.compile(r"s3://([A-Za-z0-9][\w.-]{1,254})((?:/[^/]+)*)/?", re.ASCII)
+_ENDPOINT: Final = re.compile(r"https?://([^/]+)((?:/[^/]+)*)/?")
 
 
 class BucketOptions(AwsOptions, frozen=True, kw_only=True):
@@ -44,6 +45,16 @@ def check_bucket(options: BucketOptions) -> None:
     folder_of(options)
     check_access(options)
     place_of("s3", options)
+
+
+def bucket_warnings(options: BucketOptions) -> Iterator[OptionError]:
+    """With the bucket in `endpoint`, the server takes its name in the path for the first folder of each key."""
+    found, endpoint = _URL.fullmatch(options.url), _ENDPOINT.fullmatch(options.endpoint or "")
+    if found and endpoint:
+        host, path = endpoint.groups()
+        if path.endswith(f"/{found[1]}") or (host.startswith(f"{found[1]}.") and host.count(".") > 2):
+            text = f'endpoint has the name of the bucket, so each key would begin with "{found[1]}/"'
+            yield OptionError("endpoint", text, "write the address of the server alone", code="W590")
 
 
 def located(path: str) -> dict[str, str]:
@@ -68,13 +79,27 @@ class Objects:
         self._context = context
 
     async def head(self, path: str) -> Response | None:
-        """None when there is no such object."""
+        """None for the status 404. That answer has no body, so it may also mean a missing bucket or another server."""
         try:
             return await self.service.call("head_object", **located(path))
         except ServiceError as error:
             if error.status != 404:
                 raise
             return None
+
+    async def first_key(self, path: str) -> str | None:
+        """The first key that begins with this one. A return shows that the bucket is there."""
+        place = located(path)
+        failure = f"the bucket {place['Bucket']} is not found at {self.service.place}; check endpoint"
+        try:
+            page = await self.service.call("list_objects_v2", Bucket=place["Bucket"], Prefix=place["Key"], MaxKeys=1)
+        except ServiceError as error:
+            if error.status != 404:
+                raise
+            raise Unavailable(f"{failure} ({error})", code="D960") from error
+        if "IsTruncated" not in page:
+            raise Unavailable(f"{failure} (the answer is not the listing of a bucket)", code="D960")
+        return next((str(item.get("Key")) for item in page.get("Contents", ())), None)
 
     async def conditionally(self, operation: str, condition: Mapping[str, str], /, **parameters: Any) -> Response:
         """Leaves out the condition for a server that refuses it. Some ignore it, so the caller checks it first."""
@@ -186,7 +211,6 @@ async def open_objects(options: BucketOptions, context: Context) -> AsyncIterato
 
 async def probe_bucket(options: BucketOptions, context: Context) -> str:
     """Lists one key. Raises DeliveryError."""
-    place = located(f"{folder_of(options)}/")
     async with open_objects(options, context) as objects:
-        await objects.service.call("list_objects_v2", Bucket=place["Bucket"], Prefix=place["Key"], MaxKeys=1)
+        await objects.first_key(f"{folder_of(options)}/")
         return f"{options.url} can be listed at {objects.service.place}"

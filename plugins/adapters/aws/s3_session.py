@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
-from typing import Any
+from contextlib import contextmanager, suppress
+from typing import Any, Final
 
 from esb_plugins.adapters.aws.s3_objects import Objects, has_status, located
 from esb_plugins.adapters.aws.service import Response, ServiceError
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Sink, check_count
 
 from esb import DeliveryError, Unauthorized, Unavailable
+
+_STORED_WITH_OBJECT: Final = ("ContentEncoding", "ContentType", "ETag", "Metadata", "MissingMeta")
 
 
 class Changed(InUse):
@@ -44,10 +46,17 @@ class S3Session:
         self._listed.update((f"{folder}/{entry.name}", entry) for entry in found if not entry.is_folder)
         return found
 
+    async def check_bucket(self) -> None:
+        """Raises DeliveryError unless the bucket is there, or the keys may not list it."""
+        with suppress(Unauthorized):
+            await self._objects.first_key(f"{self._root}/")
+
     async def entry(self, path: str) -> Entry | None:
-        """Lists one object. None when there is none."""
+        """Lists one object. None when the listing of the bucket shows that there is none."""
         with _refusing():
             found = await self._objects.head(path)
+            if found is None and await self._objects.first_key(path) == located(path)["Key"]:
+                raise Refused("the bucket lists it, and does not find it; check endpoint")
         if found is None:
             return None
         self._listed[path] = _entry(path.rpartition("/")[2], found.get("ContentLength", 0), found)
@@ -65,7 +74,7 @@ class S3Session:
         with _refusing():
             response = await self._objects.service.download(sink, **located(path), **self._condition(path))
         self._check_version(path, response)
-        self.read[path] = {name: response[name] for name in ("ContentType", "ETag", "Metadata") if name in response}
+        self.read[path] = {name: response[name] for name in _STORED_WITH_OBJECT if name in response}
 
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
         with _refusing():
@@ -125,7 +134,7 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except (ServiceError, Unauthorized) as error:
-        is_changed = has_status(error, 404, 409, 412) and error.code != "D960"
+        is_changed = has_status(error, 409, 412) or (isinstance(error, ServiceError) and error.name == "NoSuchKey")
         raise (Changed if is_changed else Refused)(str(error)) from error
     except DeliveryError as error:
         raise OSError(str(error)) from error

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import Literal
 
 from esb_plugins.adapters.aws.options import AwsOptions, place_of, remotes_of
+from esb_plugins.adapters.aws.s3_content import DescribingAccept
 from esb_plugins.adapters.aws.s3_notifications import NotifiedSource
 from esb_plugins.adapters.aws.s3_objects import (
     BucketOptions,
     check_bucket,
     folder_of,
-    located,
     open_objects,
     probe_bucket,
 )
@@ -27,7 +27,7 @@ from esb_plugins.file_kit.archives import Unpack
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Accept, Accepted, Context, Duration, Incoming, OptionError, Remote, Size, Source
+from esb import Accept, Context, Duration, OptionError, Remote, Size, Source
 
 
 class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
@@ -90,33 +90,14 @@ async def probe(options: S3SourceOptions, context: Context) -> str:
     return f"{found}; {await probe_queue(options.notifications, _queue_options(options), context)}"
 
 
-class DescribingAccept(Struct, frozen=True):
-    """An `Accept` that adds the key and the metadata of its object to the message of a file."""
-
-    accept: Accept
-    session: S3Session
-
-    async def __call__(self, message: Incoming, /) -> Accepted:
-        return await self.accept(self._described(message))
-
-    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        return await self.accept.many(list(map(self._described, messages)))
-
-    def _described(self, message: Incoming) -> Incoming:
-        if (response := self.session.read.get(path := message.about.get("path", ""))) is None:
-            return message
-        place, metadata = located(path), response.get("Metadata", {})
-        about = {"bucket": place["Bucket"], "key": place["Key"], "content_type": response.get("ContentType", "")}
-        headers = {name.lower(): value for name, value in metadata.items()}
-        return replace(message, about={**message.about, **about}, headers={**headers, **message.headers})
-
-
 class S3Source(Struct, frozen=True):
     files: Source
     session: S3Session
+    max_size: Size
+    context: Context
 
     async def run(self, accept: Accept, /) -> None:
-        await self.files.run(DescribingAccept(accept, self.session))
+        await self.files.run(DescribingAccept(accept, self.session, self.max_size, self.context))
 
 
 @asynccontextmanager
@@ -132,9 +113,9 @@ async def open_source(options: S3SourceOptions, context: Context) -> AsyncIterat
     ):
         session = S3Session(objects, rules.address.folder)
         if queue is None:
-            yield S3Source(listing, session)
+            yield S3Source(listing, session, options.max_size, context)
         else:
             notified = NotifiedSource(
                 rules, session, lambda: open_leases(queue, _queue_options(options), context), context
             )
-            yield S3Source(notified, session)
+            yield S3Source(notified, session, options.max_size, context)

@@ -6,7 +6,7 @@ import base64
 import hashlib
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from typing import Final
 
@@ -14,18 +14,27 @@ from esb_plugins.adapters.aws.options import AwsOptions
 from esb_plugins.adapters.aws.sqs_leases import Leases, SqsMessage, open_leases
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE, is_fifo, queue_name
 from esb_plugins.adapters.broker_headers import LINE_BREAKS, lasting_digest, media_type_of_text
+from msgspec.structs import replace
 
-from esb import BrokerSession, Consumer, Context, DeliveryError, Incoming, Source
+from esb import BrokerSession, Consumer, Context, DeliveryError, Incoming, Problem, Source
 
 BATCH: Final = 100
 ID_LIFETIME_S: Final = 15 * 86400.0
 """A queue keeps a message for 14 days at most."""
+_POINTER_ATTRIBUTES: Final = ("extendedpayloadsize", "s3messagebodykey", "sqslargepayloadsize")
+_POINTER: Final = re.compile(r'\[\s*"(software\.amazon|com\.amazon)\.[\w.]{1,60}S3Pointer"')
 
 Convert = Callable[[str, SqsMessage], Incoming]
 
 
 class QueueOptions(AwsOptions, frozen=True, kw_only=True):
     queue: str
+
+
+class SqsSourceOptions(QueueOptions, frozen=True, kw_only=True):
+    """`take_pointers`: the route itself deals with the pointers of the extended client."""
+
+    take_pointers: bool = False
 
 
 class SqsSession(BrokerSession[SqsMessage]):
@@ -79,6 +88,14 @@ def to_incoming(queue: str, message: SqsMessage) -> Incoming:
     )
 
 
+def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
+    """The extended client puts a large content into a bucket, and sends only its key."""
+    incoming = to_incoming(queue, message)
+    if any(name in incoming.headers for name in _POINTER_ATTRIBUTES) or _POINTER.match(message["Body"]):
+        return replace(incoming, problem=Problem("M590", "the body is only a pointer to an object in S3"))
+    return incoming
+
+
 def _text(attribute: SqsMessage) -> str:
     """The value of an attribute; a binary one in Base64."""
     text: str | None = attribute.get("StringValue")
@@ -86,10 +103,14 @@ def _text(attribute: SqsMessage) -> str:
 
 
 @asynccontextmanager
-async def open_source(options: QueueOptions, context: Context, convert: Convert = to_incoming) -> AsyncIterator[Source]:
+async def open_queue_source(options: QueueOptions, context: Context, convert: Convert) -> AsyncIterator[Source]:
     @asynccontextmanager
     async def connect() -> AsyncIterator[SqsSession]:
         async with open_leases(options.queue, options, context) as leases:
             yield SqsSession(leases, convert)
 
     yield Consumer(context, connect, f'queue "{queue_name(options.queue)}"', BATCH)
+
+
+def open_source(options: SqsSourceOptions, context: Context) -> AbstractAsyncContextManager[Source]:
+    return open_queue_source(options, context, to_incoming if options.take_pointers else refusing_pointers)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
@@ -20,7 +21,7 @@ from support.aws_peers import configured, delivery, new_services, opened, script
 from support.plugin_context import FakeAccept, FakeServices, running
 from support.waiting import hang, until
 
-from esb import Busy, MaybeSent, OptionError, Rejected, Unavailable
+from esb import AcceptedFormat, Busy, ConfigFormat, MaybeSent, OptionError, Rejected, Unavailable
 
 URL = "s3://shop/in"
 NOW = "Sun, 27 Dec 2026 10:00:00 GMT"
@@ -67,6 +68,23 @@ async def reading(bucket: Bucket, accept: FakeAccept, services: FakeServices, **
 async def two_polls(services: FakeServices) -> None:
     polls = len(services.healths)
     await until(lambda: len(services.healths) >= polls + 2)
+
+
+def announcing(key: str, event: str = "ObjectCreated:Put", bucket: str = "shop") -> dict[str, str]:
+    record = {"eventName": event, "s3": {"bucket": {"name": bucket}, "object": {"key": f"in/{key}"}}}
+    return {"MessageId": key, "ReceiptHandle": key, "Body": json.dumps({"Records": [record]})}
+
+
+async def notify(bucket: Bucket, *messages: dict[str, str]) -> tuple[list[str], FakeAccept, tuple[str, str]]:
+    """The deleted notifications, the stored messages, and the state of the source with its reason."""
+    accept, services, answers = FakeAccept(), new_services(), [{"Messages": messages}]
+    async with (
+        scripted(ReceiveMessage=lambda request: answers.pop() if answers else hang()) as queue,
+        reading(bucket, accept, services, notifications=f"{queue.endpoint}/1/q"),
+    ):
+        await until(lambda: len(services.healths) > 1 or any(state == "down" for _, state, _ in services.healths))
+    deleted = [entry["ReceiptHandle"] for call in queue.calls("DeleteMessageBatch") for entry in call["Entries"]]
+    return deleted, accept, services.healths[-1][1:]
 
 
 def named(body: bytes, name: str = "a", **fields: Any) -> Any:
@@ -208,10 +226,6 @@ async def test_a_request_is_signed_again_for_the_region_that_the_bucket_names() 
 
 
 async def test_an_announced_object_that_cannot_be_read_keeps_its_notification_and_holds_up_no_other() -> None:
-    def announcing(key: str) -> dict[str, str]:
-        record = {"eventName": "ObjectCreated:Put", "s3": {"bucket": {"name": "shop"}, "object": {"key": f"in/{key}"}}}
-        return {"MessageId": key, "ReceiptHandle": key, "Body": json.dumps({"Records": [record]})}
-
     accept, services = FakeAccept(), new_services()
     answers = [{"Messages": list(map(announcing, ("a", "b", "done/b", "gone")))}]
     async with (
@@ -220,7 +234,7 @@ async def test_an_announced_object_that_cannot_be_read_keeps_its_notification_an
     ):
         bucket.put("b", b"2")
         async with reading(bucket, accept, services, notifications=f"{queue.endpoint}/1/q", recursive=True):
-            await until(lambda: services.healths[-1][1] == "degraded")
+            await until(lambda: services.healths and services.healths[-1][1] == "degraded")
     [deleted] = queue.calls("DeleteMessageBatch")
     assert [entry["ReceiptHandle"] for entry in deleted["Entries"]] == ["b", "done/b", "gone"]
     assert ([taken.body for taken in accept.taken], list(bucket.objects)) == ([b"2"], ["/shop/in/done/b"])
@@ -341,3 +355,118 @@ async def test_an_object_is_not_deleted_when_its_copy_fails_after_the_status_200
         async with reading(bucket, FakeAccept(), services):
             await until(lambda: services.healths)
     assert (list(bucket.objects), services.healths[0][1]) == (["/shop/in/a"], "degraded")
+
+
+@pytest.mark.parametrize("good_listings", [0, 1], ids=["from the start", "later"])
+@pytest.mark.parametrize(
+    "listing", [Answer(404), s3_error("NoSuchBucket", 404), s3_error("NoSuchKey", 404), Answer(200, b"<html></html>")]
+)
+async def test_a_notification_stays_while_its_bucket_is_not_shown_to_exist(listing: Answer, good_listings: int) -> None:
+    listings = [None] * good_listings
+
+    def fault(sent: Request) -> Answer | None:
+        return Answer(404) if sent.method == "HEAD" else listings.pop() if listings else listing
+
+    async with bucket_with(fault) as bucket:
+        deleted, _, (state, reason) = await notify(bucket, announcing("a"))
+    assert (deleted, state) == ([], "degraded" if good_listings else "down")
+    assert "the bucket shop is not found" in reason
+
+
+async def test_an_object_that_is_listed_and_not_found_is_not_gone() -> None:
+    async with bucket_with(lambda sent: Answer(404) if sent.method == "HEAD" else None) as bucket:
+        bucket.put("a", b"1")
+        deleted, _, (state, _) = await notify(bucket, announcing("a"))
+    assert (deleted, state) == ([], "degraded")
+
+
+async def test_objects_that_are_gone_are_counted_unless_the_source_has_taken_them() -> None:
+    def event(key: str) -> dict[str, str]:
+        place = {"bucket": {"name": "shop"}, "object": {"key": f"in/{key}"}}
+        body = json.dumps({"source": "aws.s3", "detail-type": "Object Created", "detail": place})
+        return {"MessageId": key, "ReceiptHandle": key, "Body": body}
+
+    again = announcing("a") | {"MessageId": "again"}
+    async with bucket_with() as bucket:
+        for name in ("a", "b c", "d+e"):
+            bucket.put(name, b"1")
+        deleted, accept, health = await notify(bucket, announcing("a"), again, *map(event, ("b+c", "d+e", "f+g", "h")))
+    assert (len(deleted), len(accept.taken)) == (6, 3)
+    assert health == ("degraded", "announced objects that were gone: 2 since the start, the last is /shop/in/h")
+
+
+async def test_a_notification_that_is_not_understood_is_quarantined() -> None:
+    trail = {"source": "aws.s3", "detail-type": "AWS API Call via CloudTrail", "detail": {}}
+    reasons = {
+        "AWS API Call via CloudTrail": announcing("a") | {"Body": json.dumps(trail)},
+        "ObjectSynced:Create": announcing("b", "ObjectSynced:Create"),
+        "no notification": announcing("c") | {"Body": '{"Records": []}'},
+        "reads the bucket shop": announcing("d", bucket="shops"),
+        'keys with "//"': announcing("/e"),
+    }
+    async with bucket_with() as bucket:
+        _, accept, _ = await notify(bucket, announcing("f", "ObjectTagging:Put"), *reasons.values())
+    for reason, taken in zip(reasons, accept.taken, strict=True):
+        assert (taken.incoming.problem.code, reason in str(taken.incoming.problem)) == ("M960", True)
+
+
+async def test_a_listed_object_for_which_a_web_server_answers_404_is_reported_at_once() -> None:
+    services = new_services()
+    async with bucket_with(lambda sent: Answer(404) if sent.target.endswith("/a") else None) as bucket:
+        bucket.put("a", b"1")
+        async with reading(bucket, FakeAccept(), services):
+            await until(lambda: services.healths)
+    assert services.healths[0][1] == "degraded"
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "codes"),
+    [
+        ("https://example.org/shop/", ["W590"]),
+        ("https://shop.s3.example.org", ["W590"]),
+        ("https://shop.example.org", []),
+    ],
+)
+def test_the_check_warns_of_an_endpoint_that_names_the_bucket(endpoint: str, codes: list[str]) -> None:
+    for component in (S3_SOURCE, S3_TARGET):
+        warnings = component.warnings(configured(component, endpoint, url=URL)[0])
+        assert [found.problems[0].code for found in warnings] == codes
+
+
+async def read_objects(objects: dict[str, StoredObject], version: int = 2, reads: str = "") -> list[Any]:
+    accept, services = FakeAccept(), new_services()
+    async with bucket_with() as bucket:
+        bucket.objects = {f"/shop/in/{name}": replace(found, modified=NOW) for name, found in objects.items()}
+        given = {"url": URL, "settled": "0s", "every": 0.01, "after": "leave", "max_size": "1kB"}
+        options, context = configured(S3_SOURCE, bucket.endpoint, services, **given)
+        accepted = AcceptedFormat(media_type=reads)
+        context = replace(context, config_format=ConfigFormat(version), accepted_format=lambda: accepted)
+        async with S3_SOURCE.open(options, context) as source, running(source, accept):
+            await until(lambda: len(accept.taken) == len(objects))
+    return sorted(accept.taken, key=lambda taken: taken.incoming.about["name"])
+
+
+@pytest.mark.parametrize("value", ["=?UTF-8?Q?M=C3=BCller?=", "=?UTF-8?B?TcO8bGxlcg==?=", "=?UTF-8?B?TcODwrxsbGVy?="])
+async def test_metadata_beyond_ascii_is_decoded(value: str) -> None:
+    [taken] = await read_objects({"a": StoredObject(b"1", {"x-amz-meta-customer": value})})
+    assert taken.incoming.headers["customer"] == "Müller"
+
+
+async def test_the_encoding_of_an_object_is_undone_or_named() -> None:
+    packed, gzipped = gzip.compress(b"[1]"), {"content-encoding": "gzip,aws-chunked"}
+    objects = {
+        "a.json": StoredObject(packed, gzipped),
+        "b.json": StoredObject(b"[2]", gzipped),
+        "c.json.gz": StoredObject(packed, gzipped),
+        "d.json": StoredObject(b"?", {"content-encoding": "br"}),
+        "e.json": StoredObject(packed[:-3], gzipped),
+        "f.json": StoredObject(gzip.compress(bytes(2000)), gzipped),
+    }
+    *good, cut, too_large = await read_objects(objects)
+    found = [
+        (item.body, item.incoming.about["content_encoding"], len(item.incoming.about["left_out"])) for item in good
+    ]
+    assert found == [(b"[1]", "", 0), (b"[2]", "", 0), (packed, "gzip", 1), (b"?", "br", 1)]
+    assert (cut.incoming.problem.code, too_large.incoming.problem.code) == ("M591", "M591")
+    one = {"a.json": objects["a.json"]}
+    assert [(await read_objects(one, 1, reads))[0].body for reads in ("", "application/json")] == [packed, b"[1]"]

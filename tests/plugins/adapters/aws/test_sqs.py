@@ -365,3 +365,17 @@ def test_a_body_is_utf_8_whatever_its_xml_declaration_says(encoding: str) -> Non
     incoming = to_incoming("q", message(1, Body=f'<?xml version="1.0" encoding="{encoding}"?><a>Müller</a>'))
     assert ElementTree.fromstring(ContentType.parse(incoming.media_type).to_utf_8(incoming.body)).text == "Müller"
     assert to_incoming("q", message(1, Body="Müller")).media_type == ""
+
+
+@pytest.mark.parametrize(("take_pointers", "codes"), [(False, ["M590", "M590", None]), (True, [None] * 3)])
+async def test_a_pointer_of_the_extended_client_is_not_taken_for_its_content(take_pointers: bool, codes: Any) -> None:
+    pointer = '["software.amazon.payloadoffloading.PayloadS3Pointer",{"s3BucketName":"b","s3Key":"k"}]'
+    size = {"SQSLargePayloadSize": {"DataType": "Number", "StringValue": "300000"}}
+    accept, messages = FakeAccept(), [message(1, Body=pointer), message(2, MessageAttributes=size), message(3)]
+    async with (
+        scripted(ReceiveMessage=receiving(messages)) as queue,
+        opened(SQS_SOURCE, queue.endpoint, queue="orders", take_pointers=take_pointers) as source,
+        running(source, accept),
+    ):
+        await until(lambda: len(accept.taken) == 3)
+    assert [getattr(taken.incoming.problem, "code", None) for taken in accept.taken] == codes
