@@ -11,7 +11,7 @@ ON_DEMAND: Final = {
     "adapters.counter": "target counter",
     "adapters.file": "source file, target file",
     "adapters.http": "source http, source poll, target http",
-    "adapters.kafka": "source kafka, target kafka",
+    "adapters.kafka": "source kafka, target kafka, step read_key, step write_key",
     "adapters.mail": "source imap, source smtp, target smtp",
     "adapters.memory": "source memory, target memory",
     "adapters.mllp": "step hl7_ack, source mllp, target mllp",

@@ -80,7 +80,7 @@ def _is_unchecked(spec: ComponentSpec) -> bool:
 def _steps_and_codecs(config: Config, registry: Registry) -> Iterator[ComponentSpec]:
     for _, step in distinct_steps(config):
         yield step
-        if step.effect.has_codec:
+        if step.option("codec_options") is not None:
             yield from _codec_of(step, registry)
 
 

@@ -2,7 +2,7 @@
 
 Begin with source.py and target.py, which declare them and do not import confluent-kafka. member.py reads as a member of
 a group, from the offsets that offsets.py chooses; publisher.py writes; cluster.py asks the brokers; records.py
-converts.
+converts. key_steps.py has the steps `read_key` and `write_key`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from esb_plugins.adapters.kafka.key_steps import READ_KEY, WRITE_KEY
 from esb_plugins.adapters.kafka.source import SOURCE
 from esb_plugins.adapters.kafka.target import TARGET
 
@@ -24,3 +25,8 @@ def esb_sources() -> Iterable[Component[Any]]:
 @hook
 def esb_targets() -> Iterable[Component[Any]]:
     return [TARGET]
+
+
+@hook
+def esb_steps() -> Iterable[Component[Any]]:
+    return [READ_KEY, WRITE_KEY]
