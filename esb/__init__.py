@@ -75,6 +75,7 @@ from esb.network.consumer import Consumer
 from esb.network.dialing import connect, unreachable
 from esb.network.egress import check_egress
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
+from esb.network.ldap_connection import open_ldap
 from esb.network.options import PoolOptions, PortOptions
 from esb.network.peer_servers import serve_program, serve_stand_in
 from esb.network.peers import framed_source_peer, framed_target_peer, serve_streams
@@ -100,6 +101,7 @@ from esb.plugin.option_types import (
     Duration,
     Encoding,
     Expression,
+    FilterTemplate,
     HeaderTemplate,
     HtmlTemplate,
     NameTemplate,
@@ -190,6 +192,7 @@ __all__ = [
     "Events",
     "Expression",
     "ExpressionError",
+    "FilterTemplate",
     "Fold",
     "FoldMembers",
     "Folded",
@@ -313,6 +316,7 @@ __all__ = [
     "lazy_peer",
     "levels_of",
     "one_line",
+    "open_ldap",
     "pool_target",
     "port_source",
     "prepare_lxml",

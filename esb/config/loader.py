@@ -32,6 +32,7 @@ from esb.config.sections.caller_logins import with_plugin
 from esb.config.sections.class_retention import with_class_retention
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
+from esb.config.sections.dead_letters import add_dead_letter_routes
 from esb.config.sections.decisions import read_decision
 from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.expressions import with_bus_times
@@ -138,9 +139,8 @@ def _load(
         return None, [*diagnostics.sorted(), *error.problems], list(error.problems)
     _warn_about_escapes(files, diagnostics)
     templates = RouteTemplates(merged, diagnostics, registry.components)
-    config = ConfigBuilder(
-        file, registry, apply_policies(templates.expand_routes(), diagnostics), files, diagnostics
-    ).build()
+    expanded = apply_policies(add_dead_letter_routes(templates.expand_routes(), diagnostics), diagnostics)
+    config = ConfigBuilder(file, registry, expanded, files, diagnostics).build()
     config = replace(config, snapshot_folder=snapshot_folder, templates=templates.specs)
     note_store_key(config, is_on_disk=snapshot_folder is None and not text_overrides)
     return config, diagnostics.sorted(), diagnostics.errors

@@ -169,7 +169,7 @@ class RecipientChoice(Struct, frozen=True, kw_only=True):
 class RecipientSpec(Struct, frozen=True, kw_only=True):
     """One item of a `to`: a target, a route (`"route:NAME"`) or a topic (`"topic:NAME"`), with steps for this
     recipient only. `choice` is set when the recipient gets only the messages that select it. `response` is the
-    route that gets the target's response."""
+    route that gets the target's response, `dead_letters` the route that gets copies of its dead letters."""
 
     place: Place
     target: str | None = None
@@ -178,6 +178,7 @@ class RecipientSpec(Struct, frozen=True, kw_only=True):
     do: tuple[StepSpec, ...] = ()
     choice: RecipientChoice | None = None
     response: str | None = None
+    dead_letters: str | None = None
 
     @property
     def name(self) -> str:
@@ -331,6 +332,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     id_header: str | None = None
     expires: Duration | None = None
     backlog: TargetBacklog | None = None
+    dead_letters: str | None = None  # the route that gets a copy of each
     accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
     acknowledged_within: Duration | None = None
 

@@ -128,7 +128,7 @@ class Bus:
         store.listeners.on_answer = self.staged.request_reply.wake
         store.listeners.on_responses = self.staged.context.planning_wakeup.set
         store.listeners.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
-        store.set_slots(slots.on_settled, slots.prune)
+        store.set_slots(slots.on_settled, slots.on_dead, slots.prune)
         store.set_senders(Senders(self.replies))
 
     def _stage_context(self, relay: OutboxRelay) -> StageContext:

@@ -81,6 +81,8 @@ class Slots(Struct, kw_only=True):
     """Chooses the answers of targets that go with their outcome, also to the node that has the message."""
     on_settled: list[OnSettled] = []
     """Each is called in the transaction that ends a delivery with such an answer."""
+    on_dead: list[OnSettled] = []
+    """Each is called in the transaction that makes a dead letter of a delivery."""
     prune: list[DeleteExpired] = []
     """Each deletes a chunk of a feature's expired rows, in the transaction that deletes expired keys."""
 

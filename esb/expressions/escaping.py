@@ -57,6 +57,8 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
         return percent(raw, safe="")
     if quote == "html":
         return html.escape(raw)
+    if quote == "filter":
+        return _escape_for_filter(raw, text, offset)
     bad = next((letter for letter in raw if letter in _FORBIDDEN[quote]), None)
     if bad is None and quote == "file" and (not raw or raw[0] in ".-"):
         bad = raw[:1]
@@ -67,3 +69,11 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
             code="M262", text=text, offset=offset, place=text[:80],
         )  # fmt: skip
     return raw
+
+
+def _escape_for_filter(raw: str, text: str, offset: int) -> str:
+    """An empty value would turn `(cn={name}*)` into a search for everybody."""
+    if not raw.strip():
+        message = f"{{{text:.60}}} is empty: it cannot be used in a filter"
+        raise ExpressionError(message, code="M262", text=text, offset=offset, place=text[:80])
+    return "".join(f"\\{ord(letter):02x}" if letter in "\\*()\0=<>~: " else letter for letter in raw)

@@ -20,6 +20,7 @@ FEATURES: Final = (
     "drafts",
     "tables",
     "shadow",
+    "dead_copies",
     "canary",
     "sql_lookups",
     "alerts",

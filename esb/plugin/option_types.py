@@ -234,6 +234,12 @@ class TopicTemplate(Template):
     __slots__ = ()
 
 
+class FilterTemplate(Template):
+    """A template for an LDAP filter: its values are escaped (RFC 4515), and may not be empty."""
+
+    __slots__ = ()
+
+
 class ChoiceTemplate(Template):
     """A template that chooses among targets: in format 2 its values are written as keys, so 100.0 is 100."""
 
@@ -248,6 +254,7 @@ QUOTING: Final[dict[type[Template], str | None]] = {
     HtmlTemplate: "html",
     NameTemplate: "file",
     TopicTemplate: "topic",
+    FilterTemplate: "filter",
     ChoiceTemplate: AS_KEY,
 }
 

@@ -29,6 +29,7 @@ Fields = frozenset[Keys]
 _MENTION: Final = re.compile(r"\b(source|part|parent|var)\s*[.\[]")
 _CALLER_FIELDS: Final = ("caller", "scopes", "claims")
 _RESPONSE_FIELDS: Final = ("target", "delivery", "status", "headers")
+_DEAD_LETTER_FIELDS: Final = ("target", "delivery", "route", "reason")
 _SENT_FIELDS: Final = ("name", "path", "query")
 """The fields of a message from `esb send`, and of a digest."""
 _PART_FIELDS: Final = ("index", "count", "last", "line")
@@ -146,6 +147,8 @@ class GivenFields:
         config, senders = self._config, self._senders.get(route.name, ())
         names = set[str]().union(*map(fields_of_source, route.sources))
         names.update(_RESPONSE_FIELDS if route.name in self._response_routes else ())
+        if any(target.dead_letters == route.name for target in config.targets.values()):
+            names.update(_DEAD_LETTER_FIELDS)
         names.update(_SENT_FIELDS if route.name == config.defaults.digests else ())
         if not (route.sources or senders or names) or route.name in config.stopped_routes:
             names.add(ANY_FIELD)

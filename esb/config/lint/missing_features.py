@@ -18,6 +18,7 @@ def find_missing_features(config: Config) -> list[Problem]:
         "caller_limits": any(source.limit or source.quota or source.version for source in sources),
         "canary": config.bus.canary,
         "cluster": config.bus.broker != "embedded",
+        "dead_copies": any(target.dead_letters for target in config.targets.values()),
         "policy": "policy.toml" not in config.file_texts and os.path.lexists(config.folder / "policy.toml"),
         "quality": config.defaults.digests,
         "sql_lookups": read_queries(config.raw_values),

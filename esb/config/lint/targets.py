@@ -87,29 +87,32 @@ def _paths_to_recipients(route: RouteSpec) -> Iterator[tuple[Sequence[StepSpec],
 
 def check_responses(config: Config, diagnostics: Diagnostics) -> None:
     """Reports each request to a target that declares that it gives no response, and each route that cannot take
-    the responses that it gets."""
+    the responses or the dead letters that it gets."""
+    for name, target in config.targets.items():
+        taking = config.routes.get(target.dead_letters or "")
+        _check_route(f'target "{name}"', taking, (*target.place, "dead_letters"), diagnostics)
     for route in config.routes.values():
         for to in route.recipients:
             if to.response is not None:
                 place = (*to.place, "response")
                 _check_target(config, route, to.name, place, diagnostics, is_needed=True)
-                _check_route(route, config.routes.get(to.response), place, diagnostics)
+                _check_route(f'route "{route.name}"', config.routes.get(to.response), place, diagnostics)
         for step in route.do:
             for name in step.callees if step.effect.responses else ():
                 is_needed = step.effect.responses == "needed"
                 _check_target(config, route, name, option_place(step, name), diagnostics, is_needed=is_needed)
 
 
-def _check_route(route: RouteSpec, taking: RouteSpec | None, place: Place, diagnostics: Diagnostics) -> None:
+def _check_route(sender: str, taking: RouteSpec | None, place: Place, diagnostics: Diagnostics) -> None:
     if taking is None:
         return
-    subject = f'route "{route.name}": route "{taking.name}"'
+    subject = f'{sender}: route "{taking.name}"'
     if not taking.from_route:
         hint = f"write from = {{ route = true }} in [route.{taking.name}]"
         diagnostics.add(place, "E183", f"{subject} does not accept messages from other routes", hint)
     elif taking.once is not None:
         hint = f"name a route without once, which sends the message to {taking.name}"
-        diagnostics.add(place, "E622", f"{subject} has once, which cannot be used for responses", hint)
+        diagnostics.add(place, "E622", f"{subject} has once, which cannot be used for responses and dead letters", hint)
 
 
 def _check_target(

@@ -11,6 +11,7 @@ from esb.config.model import Place, RecipientChoice, RecipientSpec, StepSpec, Ta
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.sections import short_forms as forms
 from esb.config.sections.batches import read_batch
+from esb.config.sections.dead_letters import read_dead_letters, route_of_dead_letters
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
@@ -85,6 +86,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         expires=section.quantity("expires", Duration),
         backlog=_read_backlog(context, value, place),
         batch=read_batch(context, value, place),
+        dead_letters=read_dead_letters(context, name, found.common_keys),
         accepts=section.text("accepts", None),
         acknowledged_within=section.quantity("acknowledged_within", Duration),
     )
@@ -234,7 +236,8 @@ def _read_recipient(context: ParseContext, item: Any, place: Place) -> Sequence[
     else:
         message = f'{message_prefix(place)}no target named "{name}"'
         context.diagnostics.add(where, "E206", message, f'that is a {other}: write "{other}:{name}"', offset=0)
-    return (RecipientSpec(place=place, target=name, do=do, response=response),)
+    dead_letters = route_of_dead_letters(name, context.names.targets.get(name))
+    return (RecipientSpec(place=place, target=name, do=do, response=response, dead_letters=dead_letters),)
 
 
 def _read_response(context: ParseContext, item: Any, name: str, place: Place) -> str | None:

@@ -93,6 +93,8 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
     for item in route.recipients:
         if item.response is not None:
             to.setdefault(f"route:{item.response}", []).append(f"response of {item.name}")
+        if item.dead_letters is not None:
+            to.setdefault(f"route:{item.dead_letters}", []).append(f"dead letters of {item.name}")
     steps = list(steps_before_delivery(route, config.targets))
     for step in steps:
         for name in (*step.target_names, *step.callees):

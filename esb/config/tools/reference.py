@@ -43,6 +43,7 @@ _UNITS: Final = {
     units.ChoiceTemplate: "text with `{CEL}`",
     units.UrlTemplate: "URL with `{CEL}`",
     units.HeaderTemplate: "header with `{CEL}`",
+    units.FilterTemplate: "LDAP filter with `{CEL}`",
     units.HtmlTemplate: "HTML with `{CEL}`",
     units.TopicTemplate: "topic with `{CEL}`",
     units.NameTemplate: "file name with `{CEL}`",

@@ -191,9 +191,11 @@ class Store:
             self.unsaved.adopt(item.outcome.deliveries)
             self.listeners.on_stored(item.acceptance.message, item.outcome)
 
-    def set_slots(self, on_settled: Sequence[OnSettled], prune: Sequence[DeleteExpired]) -> None:
+    def set_slots(
+        self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
+    ) -> None:
         """Takes the functions that features add to the commit of an outcome, and to pruning."""
-        self.writer.on_settled, self.maintenance.deletions = on_settled, prune
+        self.writer.on_settled, self.writer.on_dead, self.maintenance.deletions = on_settled, on_dead, prune
 
     def set_senders(self, senders: Senders) -> None:
         """Sets for which senders replies are stored from now on."""

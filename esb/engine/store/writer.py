@@ -59,6 +59,7 @@ class Writer:
         self.on_stored: Callable[[Draft], None] = lambda item: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
         self.on_settled: Sequence[lifecycle.OnSettled] = ()
+        self.on_dead: Sequence[lifecycle.OnSettled] = ()
         self.senders: replies.Senders = replies.NO_SENDERS
         self._connection = connection
         self._clock = clock
@@ -172,7 +173,7 @@ class Writer:
         settled = lifecycle.settle_delivered(transaction, delivered) if delivered else []
         if batch.settlements:
             settled += [
-                lifecycle.settle(transaction, item, self.on_settled)
+                lifecycle.settle(transaction, item, self.on_settled, self.on_dead)
                 for outcomes in batch.settlements
                 for item in outcomes.items
             ]

@@ -1,22 +1,19 @@
-"""One connection to a directory, always with TLS. All calls block. It needs the extra ldap."""
+"""The requests of a login to a directory. All calls block. It needs the extra ldap."""
 
 from __future__ import annotations
 
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 import ldap3
-from ldap3.core.exceptions import LDAPException
 from ldap3.utils.conv import escape_filter_chars
 from msgspec import Struct
 
 from esb.errors import Unavailable
 from esb.network.callers.claims import is_caller_id
-from esb.network.egress import check_egress
-from esb.redaction import one_line
+from esb.network.ldap_connection import open_ldap
 
 TIMEOUT_S: Final = 5
 """For the connection, and for each response."""
@@ -38,19 +35,6 @@ class Entry(Struct, frozen=True):
         if not is_caller_id(min(names)):
             raise Unavailable(f"an entry has no name in {' or '.join(attributes)}; caller_claim names the attribute")
         return min(names).lower()
-
-
-class _VerifiedTls(ldap3.Tls):  # type: ignore[misc]
-    """Uses the context of all clients of esb, which checks the host name in the handshake. The default of ldap3
-    checks nothing."""
-
-    def __init__(self, context: ssl.SSLContext, host: str) -> None:
-        super().__init__(validate=ssl.CERT_REQUIRED)
-        self._context = context
-        self._host = host
-
-    def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
-        connection.socket = self._context.wrap_socket(connection.socket, server_hostname=self._host)
 
 
 class Session:
@@ -125,27 +109,6 @@ def _to_entry(item: Mapping[str, Any]) -> Entry:
 
 @contextmanager
 def open_session(url: str, context: ssl.SSLContext, base: str) -> Iterator[Session]:
-    """Connects by TLS, or for `ldap://` by StartTLS. No referral is followed: the password would go to a server that
-    the configuration does not name. Raises Unavailable."""
-    address = urlsplit(url)
-    host, is_tls = address.hostname or "", address.scheme == "ldaps"
-    port = address.port or (636 if is_tls else 389)
-    check_egress(host, port)
-    connection = None
-    try:
-        server = ldap3.Server(
-            host, port, is_tls, get_info=ldap3.NONE, tls=_VerifiedTls(context, host), connect_timeout=TIMEOUT_S
-        )
-        connection = ldap3.Connection(
-            server, auto_referrals=False, check_names=False, read_only=True, receive_timeout=TIMEOUT_S
-        )
-        connection.open(read_server_info=False)
-        if not is_tls and not connection.start_tls(read_server_info=False):
-            raise Unavailable("StartTLS has failed")
+    """Raises Unavailable."""
+    with open_ldap(url, context, TIMEOUT_S) as connection:
         yield Session(connection, base)
-    except (LDAPException, OSError, ValueError, LookupError) as error:
-        raise Unavailable(f"{host}:{port}: {one_line(str(error), 300)}") from None
-    finally:
-        if connection is not None and connection.socket is not None:
-            with suppress(LDAPException, OSError), connection.socket:
-                connection.unbind()

@@ -21,6 +21,8 @@ include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
 attributetype (1.2.840.113556.1.4.221 NAME 'sAMAccountName' EQUALITY caseIgnoreMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.15)
 attributetype (1.2.840.113556.1.4.656 NAME 'userPrincipalName' EQUALITY caseIgnoreMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.15)
+attributetype (1.2.840.113556.1.4.2 NAME 'objectGUID' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40)
+sizelimit size.soft=500 size.hard=500 size.prtotal=1100
 modulepath /usr/lib/ldap
 moduleload back_mdb
 moduleload memberof
@@ -44,13 +46,14 @@ class Slapd(Struct, frozen=True):
     pair: Pair
 
 
-def entry(dn: str, **attributes: str | list[str]) -> str:
+def entry(dn: str, **attributes: str | bytes | list[str]) -> str:
     """An entry below BASE as LDIF."""
     values = [
-        (name, one) for name, value in attributes.items() for one in ([value] if isinstance(value, str) else value)
+        (name, one) for name, value in attributes.items() for one in (value if isinstance(value, list) else [value])
     ]
     lines = [("dn", f"{dn},{BASE}" if dn else BASE), *values]
-    return "".join(f"{name}:: {b64encode(value.encode()).decode()}\n" for name, value in lines) + "\n"
+    encoded = [(name, b64encode(value if isinstance(value, bytes) else value.encode())) for name, value in lines]
+    return "".join(f"{name}:: {value.decode()}\n" for name, value in encoded) + "\n"
 
 
 @contextmanager

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.slow
 
 SHIPPED = sorted(key for key in load_plugins().components if key[0] != "step")
 TEST = "test_a_shipped_component_keeps_every_rule"
-WITHOUT_PEER = {"memory", "timer", "topic", "any_of", "counter", "reconcile"}
-"""These have no other side."""
+WITHOUT_PEER = {"memory", "timer", "topic", "any_of", "counter", "reconcile", "read_file", "ldap"}
+"""These have no other side, or send it no message."""
 
 
 @pytest.fixture(scope="module")

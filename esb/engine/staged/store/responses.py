@@ -27,12 +27,17 @@ def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
         route = f"{ROUTE_PREFIX}{row.values[RESPONSE_ROUTE_KEY]}"
         transaction.reply_notices.append((row.message, Answer(reason=f"{state}: {item.reason}"), route))
     elif state == "delivered":
-        root, caller, config_hash = transaction.db.execute(_REQUESTER, (row.message,)).fetchone()
-        new = _message_of(row, None if item.response is None else _reply(item.response), transaction.now)
-        draft, new = Draft(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
-        add_messages(draft, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
-        transaction.insert([draft])
-        transaction.has_new_responses = True
+        reply = None if item.response is None else _reply(item.response)
+        add_successor(transaction, row, _message_of(row, reply, transaction.now))
+
+
+def add_successor(transaction: Transaction, row: StoredDelivery, new: NewMessage) -> None:
+    """Inserts a message that the outcome of a delivery has made, as a child of that delivery's message."""
+    root, caller, config_hash = transaction.db.execute(_REQUESTER, (row.message,)).fetchone()
+    draft, new = Draft(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
+    add_messages(draft, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
+    transaction.insert([draft])
+    transaction.has_new_responses = True
 
 
 def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMessage:

@@ -181,7 +181,9 @@ def _count_delivered(transaction: Transaction, rows: Sequence[StoredDelivery], l
 OnSettled = Callable[[Transaction, Settlement], None]
 
 
-def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSettled] = ()) -> SettlementResult:
+def settle(
+    transaction: Transaction, item: Settlement, on_settled: Sequence[OnSettled] = (), on_dead: Sequence[OnSettled] = ()
+) -> SettlementResult:
     """Settles one outcome with everything that follows: attempt, message, order key, reply. Settling twice changes
     nothing."""
     row = item.delivery
@@ -210,9 +212,9 @@ def settle(transaction: Transaction, item: Settlement, on_settled: Sequence[OnSe
     transaction.entries.change_state(row.target, found.accepted_at, found.size, state, after)
     promoted = _update_line(transaction, item, after, key) if line is not None else []
     fate = found.message_state if ended is None else _close_delivery(transaction, row, after, found)
-    if item.shadow_answer is not None and ended is not None:
-        for save in on_settled:
-            save(transaction, item)
+    has_answer = item.shadow_answer is not None and ended is not None
+    for save in (*(on_settled if has_answer else ()), *(on_dead if after == "dead" else ())):
+        save(transaction, item)
     if RESPONSE_ROUTE_KEY in row.values:
         responses.pass_on(transaction, item, after)
     if item.answer is not None:

@@ -94,6 +94,10 @@ class BodyFiles:
             return await self._in_thread(self._write_pieces, _pieces_of(body.file), limit)
         return await self._write_stream(body, limit)
 
+    def copy(self, name: str) -> NewBody:
+        """Prepares a copy of a large body for a row. Blocks. Raises StoreFull, StoreError."""
+        return self._write_pieces(_pieces_of(self.file(name)), None)
+
     async def _in_thread(self, call: Callable[..., NewBody], *arguments: object) -> NewBody:
         """Runs a write in a thread. Shielded, so that a file is whole or gone also when the caller is cancelled."""
         return await asyncio.shield(asyncio.to_thread(call, *arguments))
