@@ -11,6 +11,7 @@ from esb.network.options import PoolOptions, PortOptions
 from esb.network.pool import ConnectionPool
 from esb.plugin.component import Component
 from esb.plugin.context import Context
+from esb.plugin.location import Location
 
 Port = TypeVar("Port", bound=PortOptions)
 Pool = TypeVar("Pool", bound=PoolOptions)
@@ -25,7 +26,8 @@ def port_source(
 ) -> Component[Port]:
     """A source that serves a port and answers its senders. `fields` are further fields of the `Component`, at least
     `example`."""
-    usual = {"main": "address", "check": options.check, "exclusive_names": options.exclusive_names}
+    usual: dict[str, Any] = {"main": "address", "check": options.check, "exclusive_names": options.exclusive_names}
+    usual["locations"] = lambda given: [] if given.dial else [Location(given.address)]
     fields = {**usual, "single_node": options.single_node, "answers": True, "calls": options.calls, **fields}
     return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
 
@@ -40,6 +42,7 @@ def pool_target(
     """A target that keeps connections. Its probe only connects: a protocol with a login gives a `probe` of its own.
     `fields` are further fields of the `Component`, at least `example`."""
     fields = {"main": "address", "check": options.check, "probe": _connect, "calls": options.calls, **fields}
+    fields.setdefault("locations", lambda given: [Location(given.address)])
     return Component(kind="target", name=name, about=about, options=options, open=open, **fields)
 
 

@@ -16,6 +16,7 @@ from esb.errors import OptionError
 from esb.message.tree_rules import TreeRules
 from esb.plugin.context import Context
 from esb.plugin.effects import StepEffect
+from esb.plugin.location import Location
 from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.reach import Reach
@@ -183,6 +184,9 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
 
     probe: Callable[[O, Context], Awaitable[str]] | None = None
     """Connects and logs in, but sends nothing. Returns a description."""
+    locations: Callable[[O], Iterable[Location]] | None = None
+    """Where a source reads, or a target writes. `esb check` compares them between components of one name, to find a
+    route that feeds itself. Without this it compares the main option and the required ones."""
     check_files: Callable[[O, Context], object] | None = None
     """Reads the files that describe the peer, such as a WSDL, and raises OptionError; connects to nothing. The
     component is opened again when a file in `contracts` has changed."""

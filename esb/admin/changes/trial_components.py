@@ -8,6 +8,7 @@ from esb.clock import SystemClock
 from esb.config.contracts.review import check_contracts
 from esb.config.key_files import check_key_files
 from esb.config.lint.component_files import check_component_files
+from esb.config.lint.named_files import find_missing_files
 from esb.config.lint.remotes import find_unchecked_adapters, find_unlisted_hosts
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.lint.unencrypted_fields import UnencryptedFields
@@ -31,6 +32,7 @@ async def open_components(config: Config, registry: Registry, today: date | None
             problems += UnencryptedFields(config, services.contract, services.context).check()
             problems += check_contracts(services.contracts, lambda name: services.codec(name, {}), today)
             problems += check_key_files(config)
+            problems += find_missing_files(config)
             problems += find_unchecked_adapters(config)
         return list(dict.fromkeys(problems))
 

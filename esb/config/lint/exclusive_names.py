@@ -106,6 +106,11 @@ class ExclusiveNames:
                     hint = f'write to = ["route:{route.name}"] instead, or use reply = "202 after stored" there'
                     self._diagnostics.warn(target.place, "W323", f'target "{target.name}": {message}', hint, key=True)
 
+    def called_routes(self, target: TargetSpec) -> list[str]:
+        """The routes of this bus that get the requests of a target."""
+        places = (self._first.get(("source", target.component.name, path)) for path in self._called_paths(target))
+        return [str(place[1]) for place in places if place is not None]
+
     def _called_paths(self, target: TargetSpec) -> Iterator[str]:
         """The URL of a target as an exclusive name on this bus's own listeners, if it leads to one."""
         found = _URL.match(str(target.main_value))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.exclusive_names import ExclusiveNames
+from esb.config.lint.feedback import check_feedback
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
@@ -189,6 +190,7 @@ class Linter:
         CaseReachability(self._config, self._diagnostics, self._expressions).check()
         RouteLoops(self._config, self._diagnostics, self._expressions).check()
         self._exclusive.check_calls_to_self()
+        check_feedback(self._config, self._diagnostics, self._exclusive.called_routes)
         check_calls(self._config, self._diagnostics)
         check_variables(self._config, self._diagnostics, self._expressions)
         check_given_fields(self._config, self._diagnostics, self._expressions)

@@ -14,6 +14,7 @@ from esb.errors import DecodeError, EncodeError, EsbError, MessageError, describ
 from esb.message.message import Part
 from esb.plugin.codecs import Codec
 from esb.plugin.component import RESERVED_KEYS
+from esb.testing.plugin_checks.contents import try_bytes_behind_the_end
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
 from esb.testing.plugin_checks.trial import OPENS, Trial
@@ -42,6 +43,8 @@ async def check_codec(trial: Trial) -> None:
             if sample.parts is not None:
                 _expect(trial, DecodeError, partial(_read_parts, codec, [body], sample.parts), body)
             await asyncio.sleep(0)
+    with report.rule("bytes behind the end are read, or refused"), _no_error(trial):
+        try_bytes_behind_the_end(trial, codec)
     with report.rule("any tree is written, or raises EncodeError"):
         for tree in ODD_TREES:
             _expect(trial, EncodeError, partial(codec.encode, tree), tree)

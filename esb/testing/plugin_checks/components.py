@@ -23,6 +23,8 @@ from esb.plugin.remote_steps import RemoteStep, SerialStep
 from esb.plugin.steps import Block, Dropped, Fold, Folded, Parked
 from esb.redaction import HIDDEN
 from esb.testing.plugin_checks.codecs import check_codec
+from esb.testing.plugin_checks.contents import check_source_contents, check_target_contents
+from esb.testing.plugin_checks.declarations import check_declarations
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import Abandoned, NotTried, Report, Request, Stuck, Violation
 from esb.testing.plugin_checks.observer import count_resources
@@ -149,6 +151,9 @@ async def check_component(component: Component[Any], registry: Registry, request
         with redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
             _check_example(trial)
             await _RULES_OF_KIND[component.kind](trial)
+            if component.kind in ("source", "target"):
+                await (check_source_contents if component.kind == "source" else check_target_contents)(trial)
+                check_declarations(trial)
             await _check_leaks(trial)
     except Abandoned as reason:
         report.skip("the other rules", str(reason))

@@ -177,7 +177,8 @@ class Session:
     def send(self, body: bytes | None = None) -> Sending:
         """Lets the peer send this message, or the next one of the sample."""
         assert self.peer is not None
-        self.sendings.append(asyncio.ensure_future(self.peer.send(body or self._trial.body(len(self.sendings)))))
+        body = self._trial.body(len(self.sendings)) if body is None else body
+        self.sendings.append(asyncio.ensure_future(self.peer.send(body)))
         return self.sendings[-1]
 
     async def expect(self, condition: Callable[[], object], problem: str) -> None:

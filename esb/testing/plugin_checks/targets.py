@@ -157,16 +157,20 @@ def _spell(error: DeliveryError | None) -> str:
 
 
 @asynccontextmanager
-async def _session(
-    trial: Trial, *moves: Move, refused: list[Any] | None = None, wrong_login: bool = False
+async def open_target_session(
+    trial: Trial,
+    *moves: Move,
+    refused: list[Any] | None = None,
+    wrong_login: bool = False,
+    options: Mapping[str, Any] = {},
 ) -> AsyncIterator[Session]:
     """The target against a new peer, or with its example when it has none. With `refused` no connection succeeds, and
-    the list gets the addresses."""
+    the list gets the addresses. `options` are set too."""
     script, peer = Script(trial.new_folder(), *moves), trial.sample.target_peer
-    async with trial.peer(partial(peer, script)) if peer else nullcontext() as options:
+    async with trial.peer(partial(peer, script)) if peer else nullcontext() as of_peer:
         if wrong_login:
             trial.spoil_login(script.folder)
-        services = trial.configure(script.folder, options)
+        services = trial.configure(script.folder, {**(of_peer or {}), **options} if options else of_peer)
         is_free = trial.request.connect and peer is None and refused is None
         with nullcontext() if is_free else refuse_connections(refused, loopback=bool(peer) and refused is None):
             async with trial.opened(services) as target:
@@ -180,7 +184,7 @@ async def check_target(trial: Trial) -> None:
         report.skip(RETURNS, "it is a group: its members deliver")
         return
     with report.rule(RETURNS) as seen:
-        async with _session(trial) as session:
+        async with open_target_session(trial) as session:
             seen.append(_spell(await session.deliver(seconds=WORK_S if trial.sample.target_peer else END_S)))
         await trial.mark_resources()
     with report.rule("a repeat with the same id is accepted too"):
@@ -193,7 +197,7 @@ async def check_target(trial: Trial) -> None:
     else:
         await _check_moves(trial)
     with report.rule(ENDS):
-        async with _session(trial) as session:
+        async with open_target_session(trial) as session:
             task = trial.observer.start(session.target.deliver(session.new_delivery()))
             await asyncio.sleep(0)
             await trial.cancel(task)
@@ -221,7 +225,7 @@ async def _check_moves(trial: Trial) -> None:
 
 
 async def _try_repeat(trial: Trial) -> None:
-    async with _session(trial) as session:
+    async with open_target_session(trial) as session:
         seconds = WORK_S if trial.sample.target_peer else 1.0
         delivery = session.new_delivery()
         if error := await session.deliver(delivery, seconds):
@@ -235,7 +239,7 @@ async def _try_unreachable(trial: Trial) -> None:
     refused: list[Any] = []
     error: BaseException | None
     try:
-        async with _session(trial, refused=refused) as session:
+        async with open_target_session(trial, refused=refused) as session:
             error = await session.deliver(seconds=END_S)
     except NotOpened as failure:
         error = failure.__cause__
@@ -247,7 +251,7 @@ async def _try_unreachable(trial: Trial) -> None:
 
 async def _try_accepted(trial: Trial) -> Session:
     try:
-        async with _session(trial) as session:
+        async with open_target_session(trial) as session:
             for _ in range(3):
                 await session.deliver_accepted()
             await wait_until(lambda: len(session.script.seen) >= session.count, END_S)
@@ -268,7 +272,7 @@ def _require_move(trial: Trial, move: Move) -> None:
 async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
     """Lets the peer make the move, then accept the next message."""
     _require_move(trial, move)
-    async with _session(trial, move) as session:
+    async with open_target_session(trial, move) as session:
         error = await session.deliver()
         moves = [made for _, made in session.script.seen]
         is_free = session.may_repeat and move in UNANSWERED
@@ -288,7 +292,7 @@ async def _try_late(trial: Trial) -> None:
     _require_move(trial, "late")
     second: Move = "no" if "no" in trial.sample.moves else "silence"
     _require_move(trial, second)
-    async with _session(trial, "late", second) as session:
+    async with open_target_session(trial, "late", second) as session:
         try:
             if await session.deliver() is None:
                 raise Violation("lost: the message counts as delivered before the peer has answered")
@@ -302,7 +306,7 @@ async def _try_late(trial: Trial) -> None:
 async def _try_batch(trial: Trial) -> None:
     _require_move(trial, "no")
     refusals: list[Move] = ["no"] * 9
-    async with _session(trial, *refusals) as session:
+    async with open_target_session(trial, *refusals) as session:
         batch = [session.new_delivery(), session.new_delivery()]
         results = await session.call(session.target.deliver_many(batch), batch[0])
         results = [results] * 2 if isinstance(results, BaseException) else list(results or ())
@@ -314,7 +318,7 @@ async def _try_batch(trial: Trial) -> None:
 
 async def _try_restart(trial: Trial) -> None:
     """Opens several connections, and lets them all die while they are idle."""
-    async with _session(trial) as session:
+    async with open_target_session(trial) as session:
         if (server := session.script.server) is None:
             raise NotTried(NO_SERVER)
         await asyncio.gather(*(session.deliver() for _ in range(min(AT_ONCE, session.concurrency))))
@@ -340,7 +344,7 @@ async def _try_login(trial: Trial) -> None:
     trial.require_login()
     error: BaseException | None
     try:
-        async with _session(trial, wrong_login=True) as session:
+        async with open_target_session(trial, wrong_login=True) as session:
             error = await session.deliver()
     except NotOpened as failure:
         error = failure.__cause__

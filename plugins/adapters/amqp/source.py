@@ -31,6 +31,7 @@ from esb import (
     Context,
     Incoming,
     Lag,
+    Location,
     MessageError,
     OptionError,
     Reach,
@@ -328,6 +329,14 @@ _SOURCE_FIELDS = (
     "queue", "exchange", "routing_key", "redelivered", "message_id", "correlation_id", "reply_to", "type",
     "content_type", "content_encoding", "timestamp",
 )  # fmt: skip
+
+
+def _locations(options: AmqpSource) -> list[Location]:
+    """Only the bindings that the source declares are known."""
+    bound = [f"{options.exchange}.{key.replace('#', '**')}" for key in options.bindings]
+    return [Location(options.url, name, ".") for name in (f".{options.queue}", *bound)]
+
+
 SOURCE = Component(
     kind="source",
     name="amqp",
@@ -337,6 +346,7 @@ SOURCE = Component(
     source_fields=lambda options: _SOURCE_FIELDS,
     calls=lambda options, context: [Remote.of_url(options.url)],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
+    locations=_locations,
     open=_open,
     trusted=True,
     check=check_options,

@@ -16,12 +16,12 @@ from esb_plugins.adapters.aws import (
     sqs_target,
 )
 from esb_plugins.adapters.aws.options import place_of, remotes_of
-from esb_plugins.adapters.aws.s3_objects import bucket_warnings, check_bucket, probe_bucket
+from esb_plugins.adapters.aws.s3_objects import bucket_warnings, check_bucket, folder_of, probe_bucket
 from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag, queue_place
 from esb_plugins.file_kit.unpacking import file_fields
 from msgspec.structs import replace
 
-from esb import Component, Reach, Sample
+from esb import Component, Location, Reach, Sample
 
 _NEEDS: Final = {"aiobotocore": "aws"}
 _ACCESS: Final = ('region = "eu-central-1"', 'access_key = "secret:access"', 'secret_key = "secret:login"')
@@ -48,11 +48,16 @@ def _target_example(*keys: str) -> str:
     return _HEAD + "\n".join(["[target.orders]", *keys, *_ACCESS, ""])
 
 
+def _queue_locations(options: sqs_source.QueueOptions | sqs_target.SqsTargetOptions) -> list[Location]:
+    return [Location(options.endpoint or options.region or "aws", options.queue)]
+
+
 SQS_SOURCE: Final = Component(
     kind="source",
     name="sqs",
     about="Reads a queue of Amazon SQS, and deletes each message when it is stored",
     options=sqs_source.SqsSourceOptions,
+    locations=_queue_locations,
     main="queue",
     source_fields=lambda options: _MESSAGE_FIELDS,
     calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
@@ -74,6 +79,7 @@ SQS_TARGET: Final = Component(
     name="sqs",
     about="Sends to a queue of Amazon SQS, standard or FIFO",
     options=sqs_target.SqsTargetOptions,
+    locations=_queue_locations,
     main="queue",
     calls=lambda options, context: remotes_of(queue_place(options.queue, options), options),
     open=sqs_target.open_target,
@@ -104,6 +110,7 @@ EVENTBRIDGE_TARGET: Final = Component(
     name="eventbridge",
     about="Puts each delivery as an event on a bus of Amazon EventBridge",
     options=eventbridge_target.EventBridgeOptions,
+    locations=lambda options: (),  # the rules of the bus choose the queue
     main="bus",
     calls=lambda options, context: remotes_of(place_of("events", options), options),
     open=eventbridge_target.open_target,
@@ -125,6 +132,9 @@ S3_SOURCE: Final = Component(
     name="s3",
     about="Fetches objects from a folder in a bucket of Amazon S3 or a compatible store",
     options=s3_source.S3SourceOptions,
+    locations=lambda options: Location.of_files(
+        options.endpoint or "aws", folder_of(options), options.match, options.recursive
+    ),
     main="url",
     source_fields=lambda options: [*file_fields(options.unpack), *_OBJECT_FIELDS],
     calls=s3_source.calls,
@@ -145,6 +155,7 @@ S3_TARGET: Final = Component(
     name="s3",
     about="Writes each delivery as an object into a bucket of Amazon S3 or a compatible store",
     options=s3_target.S3TargetOptions,
+    locations=lambda options: Location.of_files(options.endpoint or "aws", folder_of(options), options.name),
     main="url",
     calls=lambda options, context: remotes_of(place_of("s3", options), options),
     open=s3_target.open_target,

@@ -28,7 +28,7 @@ from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Duration, OptionError, Reach, Sample
+from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample
 
 SEARCH_INTERVAL_S = 60.0
 """Time between two searches, because a folder can have many files."""
@@ -415,6 +415,7 @@ SOURCE = Component(
     main="folder",
     source_fields=lambda options: [*file_fields(options.unpack), "path", "mtime"],
     reach=_reach,
+    locations=lambda options: Location.of_files("", options.folder, options.match, options.recursive),
     open=open_source,
     traits=lambda options: ["files", "waits"],
     trusted=True,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaSource, check_source, warnings_of
 from esb_plugins.adapters.kafka.peers import source_peer
 
-from esb import Component, Consumer, Context, Lag, Reach, Sample, Seek
+from esb import Component, Consumer, Context, Lag, Location, Reach, Sample, Seek
 
 
 @asynccontextmanager
@@ -41,6 +42,13 @@ async def _seek(options: KafkaSource, context: Context, wanted: Seek) -> Mapping
     return await seek(options, context, wanted)
 
 
+def _locations(options: KafkaSource) -> list[Location]:
+    """Of a regular expression only the fixed beginning is compared."""
+    fixed = re.match(r"\^((?:[\w-]|\\\.)*)", options.topic)
+    topic = options.topic if fixed is None else fixed[1].replace("\\", "") + "*"
+    return [Location(broker, topic) for broker in options.brokers.split(",")]
+
+
 SOURCE = Component(
     kind="source",
     name="kafka",
@@ -56,6 +64,7 @@ SOURCE = Component(
     check=check_source,
     warnings=warnings_of,
     reach=lambda options: Reach(),
+    locations=_locations,
     exclusive_names=lambda options: [f"group {options.group} of topic {options.topic} at {options.brokers}"],
     probe=_probe,
     lag=_lag,

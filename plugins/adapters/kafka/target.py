@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaTarget, check_target, warnings_of
 from esb_plugins.adapters.kafka.peers import target_peer
 
-from esb import Component, Context, Reach, Sample, Target
+from esb import Component, Context, Location, Reach, Sample, Target
 
 
 @asynccontextmanager
@@ -47,6 +47,7 @@ TARGET = Component(
     check=check_target,
     warnings=warnings_of,
     reach=lambda options: Reach(),
+    locations=lambda options: [Location(broker, options.topic) for broker in options.brokers.split(",")],
     probe=_probe,
     responds=lambda options: "no",
     order_by=lambda options: options.key,

@@ -14,7 +14,7 @@ from esb_plugins.adapters.mail import imap_source, peers
 from esb_plugins.adapters.mail.options import ImapSource, SmtpSource, SmtpTarget
 from esb_plugins.file_kit.unpacking import file_fields
 
-from esb import Component, Context, Sample, Source, Target, hook
+from esb import Component, Context, Location, Sample, Source, Target, hook
 
 
 def open_smtp_target(options: SmtpTarget, context: Context) -> AbstractAsyncContextManager[Target]:
@@ -43,6 +43,7 @@ SMTP_TARGET: Final = Component(
     about="Sends each delivery as an e-mail",
     options=SmtpTarget,
     main="smtp",
+    locations=lambda options: [Location(options.smtp)],
     responds=lambda options: "no",
     calls=lambda options, context: [options.server().remote],
     open=open_smtp_target,
@@ -73,6 +74,7 @@ SMTP_SOURCE: Final = Component(
     about="Receives e-mail on a port, and confirms a mail when it is stored",
     options=SmtpSource,
     main="smtp",
+    locations=lambda options: [Location(options.smtp)],
     source_fields=lambda options: [*_mail_fields(options), "mail_from", "recipients", "peer"],
     open=open_smtp_source,
     trusted=True,

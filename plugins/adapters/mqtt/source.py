@@ -27,6 +27,7 @@ from esb import (
     DeliveryError,
     Duration,
     Incoming,
+    Location,
     OptionError,
     Reach,
     Sample,
@@ -353,6 +354,14 @@ async def _probe(options: MqttSource, context: Context) -> str:
 _SOURCE_FIELDS = (
     "topic", "levels", "retained", "redelivered", "qos", "content_type", "response_topic", "correlation_data",
 )  # fmt: skip
+
+
+def _locations(options: MqttSource) -> list[Location]:
+    topics = [options.topic] if isinstance(options.topic, str) else options.topic
+    topics = [topic.split("/", 2)[-1] if topic.startswith("$share/") else topic for topic in topics]
+    return [Location(options.url, topic.replace("+", "*").replace("#", "**"), "/") for topic in topics]
+
+
 SOURCE = Component(
     kind="source",
     name="mqtt",
@@ -365,6 +374,7 @@ SOURCE = Component(
     trusted=True,
     needs=NEEDS,
     reach=Reach.nothing,
+    locations=_locations,
     check=check_options,
     probe=_probe,
     placement="one node",

@@ -26,6 +26,7 @@ from esb import (
     DeliveryError,
     Duration,
     HeaderTemplate,
+    Location,
     MaybeSent,
     OptionError,
     Reach,
@@ -272,6 +273,12 @@ async def _probe(options: MqttTarget, context: Context) -> str:
         return f"{options.url} takes connections with MQTT {options.version}"
 
 
+def _locations(options: MqttTarget) -> list[Location]:
+    fixed, brace, _ = (options.subtopic or "").partition("{")
+    parts = (options.topic, f"{fixed}*/**" if brace else fixed)
+    return [Location(options.url, "/".join(filter(None, parts)), "/")]
+
+
 TARGET = Component(
     kind="target",
     name="mqtt",
@@ -283,6 +290,7 @@ TARGET = Component(
     trusted=True,
     needs=NEEDS,
     reach=Reach.nothing,
+    locations=_locations,
     check=check_options,
     probe=_probe,
     responds=lambda options: "no",

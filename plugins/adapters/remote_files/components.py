@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from itertools import count
@@ -35,6 +35,7 @@ from esb_plugins.file_kit.unpacking import file_fields
 from esb import (
     Component,
     Context,
+    Location,
     Move,
     OptionError,
     Remote,
@@ -155,6 +156,13 @@ def _calls(options: ServerOptions, context: Context) -> list[Remote]:
     return [Remote(address.host, address.port, is_encrypted)]
 
 
+def _locations(options: ServerOptions, names: str | Sequence[str], recursive: bool = False) -> list[Location]:
+    address = address_of(options)
+    return Location.of_files(
+        address.server, address.folded(address.folder).replace("~", f"~{address.user}"), names, recursive
+    )
+
+
 def _warn_of_repeats(options: TargetOptions) -> Iterator[OptionError]:
     if options.receipts is None:
         text = "after a crash, a file that the receiver has taken away is uploaded again"
@@ -192,6 +200,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         trusted=True,
         check=check_options,
         exclusive_names=exclusive_names,
+        locations=lambda options: _locations(options, options.match, options.recursive),
         probe=probe,
         needs={library: name},
         placement="one node",
@@ -209,6 +218,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         main="url",
         calls=_calls,
         responds=lambda options: "no",
+        locations=lambda options: _locations(options, options.name),
         open=open_target,
         trusted=True,
         check=check_options,

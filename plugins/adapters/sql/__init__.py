@@ -25,7 +25,7 @@ from esb_plugins.adapters.sql.options import (
 )
 from msgspec.structs import astuple
 
-from esb import Component, Context, Reach, Remote, Sample, Script, Source, SourcePeer, Target, hook
+from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, hook
 
 
 @asynccontextmanager
@@ -98,6 +98,11 @@ def _reach(options: SqlSource | SqlTarget) -> Reach:
     return Reach(programs=["of an ODBC driver"] if kind == "odbc" else [])
 
 
+def _locations(options: SqlSource | SqlTarget, change: str) -> list[Location]:
+    """Only a source with `growing` reads a row again when it is updated."""
+    return [] if options.table is None else [Location(options.sql, f"{options.table.lower()} {change}")]
+
+
 def _source_fields(options: SqlSource) -> list[str]:
     return ["table", *(["row"] if options.payload else []), *(["channel"] if options.listen else [])]
 
@@ -110,6 +115,7 @@ SOURCE: Final = Component(
     main="sql",
     source_fields=_source_fields,
     reach=_reach,
+    locations=lambda options: _locations(options, "rows *" if options.growing else "rows inserted"),
     calls=_calls,
     open=open_source,
     trusted=True,
@@ -145,6 +151,7 @@ TARGET: Final = Component(
     options=SqlTarget,
     main="sql",
     reach=_reach,
+    locations=lambda options: _locations(options, "rows updated" if options.upsert else "rows inserted"),
     calls=_calls,
     open=open_target,
     trusted=True,

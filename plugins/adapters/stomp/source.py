@@ -45,6 +45,7 @@ from esb import (
     DeliveryError,
     Incoming,
     Lag,
+    Location,
     MaybeSent,
     OptionError,
     Reach,
@@ -326,6 +327,14 @@ _SOURCE_FIELDS = (
     "destination", "message_id", "delivery_id", "correlation_id", "reply_to", "type", "content_type", "redelivered",
     "priority", "timestamp",
 )  # fmt: skip
+
+
+def _locations(options: StompSource) -> list[Location]:
+    """Classic writes `>` for any levels, and Artemis `#`."""
+    name = f"queue.{options.queue}" if options.queue else f"topic.{options.topic}"
+    return [Location(options.url, name.replace(">", "**").replace("#", "**"), ".")]
+
+
 SOURCE = Component(
     kind="source",
     name="stomp",
@@ -335,6 +344,7 @@ SOURCE = Component(
     source_fields=lambda options: _SOURCE_FIELDS,
     calls=BrokerOptions.calls,
     reach=Reach.nothing,
+    locations=_locations,
     open=_open,
     trusted=True,
     check=StompSource.check,

@@ -33,6 +33,7 @@ from esb import (
     Delivery,
     DeliveryError,
     Duration,
+    Location,
     MaybeSent,
     OptionError,
     Reach,
@@ -173,6 +174,10 @@ async def _open(options: StompTarget, context: Context) -> AsyncIterator[StompSe
         yield StompSender(options, context, shared)
 
 
+def _locations(options: StompTarget) -> list[Location]:
+    return [Location(options.url, f"queue.{options.queue}" if options.queue else f"topic.{options.topic}", ".")]
+
+
 TARGET = Component(
     kind="target",
     name="stomp",
@@ -181,6 +186,7 @@ TARGET = Component(
     main="url",
     calls=BrokerOptions.calls,
     reach=Reach.nothing,
+    locations=_locations,
     responds=lambda options: "yes" if options.answer else "no",
     response_hint='write answer = true and reply_to = "QUEUE"',
     open=_open,

@@ -127,6 +127,7 @@ SERIAL_SOURCE: Final = Component(
     main="device",
     source_fields=lambda options: ["peer"],
     reach=lambda options: Reach(writes=[options.device]),
+    locations=lambda options: (),  # the device gets what is written
     open=_open_source,
     trusted=True,
     check=SerialSourceOptions.check,
@@ -146,6 +147,7 @@ SERIAL_TARGET: Final = Component(
     options=SerialTargetOptions,
     main="device",
     reach=lambda options: Reach(writes=[options.device]),
+    locations=lambda options: (),  # the device gets what is written
     responds=lambda options: "yes" if options.answer else "no",
     response_hint="write answer = true",
     open=_open_target,

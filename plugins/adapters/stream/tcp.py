@@ -19,6 +19,7 @@ from esb import (
     ConnectionPool,
     Context,
     Frames,
+    Location,
     OptionError,
     PoolOptions,
     PortOptions,
@@ -145,6 +146,7 @@ TCP_SOURCE: Final = Component(
     trusted=True,
     check=TcpSourceOptions.check,
     calls=TcpSourceOptions.calls,
+    locations=lambda options: [] if options.dial else [Location(options.address)],
     exclusive_names=TcpSourceOptions.exclusive_names,
     single_node=TcpSourceOptions.single_node,
     traits=source_traits,
@@ -165,6 +167,7 @@ TCP_TARGET: Final = Component(
     trusted=True,
     check=TcpTargetOptions.check,
     calls=TcpTargetOptions.calls,
+    locations=lambda options: [Location(options.address)] if options.dial else [],
     probe=_probe,
     traits=target_traits,
     example="""[target.host]

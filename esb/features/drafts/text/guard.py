@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
+from esb.config.lint.named_files import CERTIFICATE_KEYS
 from esb.config.locations import data_folder, library_folders, plugins_folder
 from esb.config.model import ComponentSpec, Place
 from esb.config.sections.config_files import COMPANION_FOLDERS
@@ -25,7 +26,6 @@ from esb.features.drafts.text.outline import Outline, read_outline, section_of
 from esb.plugin.reach import Reach
 from esb.plugin.registry import Registry
 
-_CERTIFICATE_KEYS: Final = ("ca", "cert", "key", "client_ca")
 _POSTGRES_FILES: Final = ("passfile", "servicefile", "sslcert", "sslkey", "sslrootcert", "sslcrl")
 _USES_SECTIONS: Final = re.compile(r"\{.*\b(var|lookup)\b", re.DOTALL)
 
@@ -91,7 +91,7 @@ def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[Claim]:
     is_computed = any(_USES_SECTIONS.search(text) for _, text in options)
     sections = [outline.values.get(key) for key in ("var", "lookup") if is_computed]
     use = repr((outline.source_map.folder(spec.place), options, sections))
-    certificates = Reach(reads=[getattr(spec.option("tls"), key, None) for key in _CERTIFICATE_KEYS])
+    certificates = Reach(reads=[getattr(spec.option("tls"), key, None) for key in CERTIFICATE_KEYS])
     for item in (reach, certificates):
         yield from _to_claims(outline, item, user, use, place, start=spec.place)
 
@@ -107,7 +107,7 @@ def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
             elif section in ("auth", "secrets"):
                 if value.startswith("file:") or (place[-1] in ("api-key", "ca") and not value.startswith("secret:")):
                     yield place, Reach(reads=[value.removeprefix("file:")])
-            elif str(place[-1]).removeprefix("broker_") in _CERTIFICATE_KEYS:
+            elif str(place[-1]).removeprefix("broker_") in CERTIFICATE_KEYS:
                 yield place, Reach(reads=[value])
             elif value.startswith("unix:"):
                 yield place, Reach(writes=[value.removeprefix("unix:")])

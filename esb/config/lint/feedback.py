@@ -1,0 +1,145 @@
+"""Warns of a route whose target writes where its own source reads, directly or through other routes."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from msgspec.structs import fields
+
+from esb.config.lint.exclusive_names import patterns_overlap
+from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
+from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+from esb.errors import OptionError
+from esb.plugin.location import Location
+
+_PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")
+_SERVER: Final = re.compile(r"(?:[a-z0-9+]+://)?(?:[^/@]*@)?(\[[^\]]*\]|[^/:]*)(?::([0-9]+))?(.*)", re.DOTALL)
+_THIS_MACHINE: Final = frozenset({"", "localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"})
+_PLACE_OPTIONS: Final = frozenset({"queue", "topic", "channel", "stream", "subject", "folder", "table"})
+_ANY_LEVELS: Final = "**"
+
+
+class _Address(NamedTuple):
+    """A location in one spelling. `port` is "" when it is the default."""
+
+    system: tuple[str, str, str]
+    port: str
+    levels: Sequence[str]
+
+
+def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[TargetSpec], Iterable[str]]) -> None:
+    """`called` gives the routes of this bus that a target reaches by HTTP."""
+    readers = _Readers(config)
+    fed = {name: [*readers.of(target), *called(target)] for name, target in config.targets.items()}
+    if not any(fed.values()):
+        return
+    graph = RouteGraph(config.routes, ALL_EDGES)
+    targets = {name: _targets_of(route, config) for name, route in config.routes.items()}
+    following = {
+        name: [*graph.following(name), *(route for target in targets[name] for route in fed.get(target, ()))]
+        for name in config.routes
+    }
+    reported: set[str] = set()
+    for name in config.routes:
+        for target in targets[name]:
+            path = _shortest_path(fed.get(target, ()), name, following)
+            if path and target not in reported:
+                reported.add(target)
+                circle = " -> ".join([name, f"target {target}", *path])
+                message = f'route "{name}": what it sends to "{target}" can come back to it ({circle})'
+                hint = "write to another place; if a condition ends the circle, accept this with [[waive]]"
+                diagnostics.warn(config.targets[target].place, "W510", message, hint, key=True)
+
+
+def _targets_of(route: RouteSpec, config: Config) -> list[str]:
+    """The targets that get its messages or copies of them. The request of a step is another message."""
+    names = [to.target for to in route.recipients if to.target is not None]
+    names += [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    names += [member for name in names if name in config.targets for member in config.targets[name].members]
+    return list(dict.fromkeys(names))
+
+
+def _shortest_path(starts: Iterable[str], end: str, following: Mapping[str, Sequence[str]]) -> list[str]:
+    paths = [[name] for name in starts]
+    seen: set[str] = set()
+    for path in paths:
+        if path[-1] == end:
+            return path
+        if path[-1] not in seen:
+            seen.add(path[-1])
+            paths += [[*path, name] for name in following.get(path[-1], ())]
+    return []
+
+
+class _Readers:
+    """The sources of a configuration, by the system that they read."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._declared: dict[tuple[str, str, str], list[tuple[str, _Address]]] = defaultdict(list)
+        self._others: list[tuple[str, ComponentSpec]] = []
+        for name, route in config.routes.items():
+            for source in route.sources:
+                if source.component.locations is None:
+                    self._others.append((name, source))
+                for address in self._addresses(source):
+                    self._declared[address.system].append((name, address))
+
+    def of(self, target: TargetSpec) -> Iterator[str]:
+        """The routes that can read what this target writes."""
+        if target.component.locations is None:
+            yield from (name for name, source in self._others if _have_same_address(source, target))
+        for written in self._addresses(target):
+            for name, read in self._declared.get(written.system, ()):
+                has_same_port = read.port == written.port or "" in (read.port, written.port)
+                if has_same_port and _levels_overlap(read.levels, written.levels):
+                    yield name
+
+    def _addresses(self, spec: ComponentSpec) -> list[_Address]:
+        with suppress(OptionError):  # the component's own check reports it
+            if spec.component.locations is not None:
+                return [self._respell(spec, item) for item in spec.component.locations(spec.options)]
+        return []
+
+    def _respell(self, spec: ComponentSpec, location: Location) -> _Address:
+        name, count = location.name, 1
+        while count:
+            name, count = _PLACEHOLDER.subn("*", name)
+        if not location.server:
+            name = os.path.normpath((spec.folder or self._config.folder) / name)
+        found = _SERVER.fullmatch(location.server.strip())
+        host, port, path = found.groups("") if found else ("", "", "")
+        system = (spec.component.name, "" if host.lower() in _THIS_MACHINE else host.lower(), path.strip("/"))
+        return _Address(system, port, name.split(location.separator) if location.separator else [name])
+
+
+def _have_same_address(source: ComponentSpec, target: ComponentSpec) -> bool:
+    """For components without `locations`: the main option is equal, and each shared one that is required or names a place."""
+    if source.component.name != target.component.name or source.main_value != target.main_value:
+        return False
+    required = [{item.name for item in fields(spec.options) if item.required} for spec in (source, target)]
+    shared = (
+        (required[0] | required[1] | _PLACE_OPTIONS)
+        & {*source.options.__struct_fields__}
+        & {*target.options.__struct_fields__}
+    )
+    return all(getattr(source.options, name) == getattr(target.options, name) for name in shared)
+
+
+def _levels_overlap(one: Sequence[str], other: Sequence[str]) -> bool:
+    while one and other and _ANY_LEVELS not in (one[0], other[0]):
+        if one[0] != other[0] and not patterns_overlap(one[0], other[0]):
+            return False
+        one, other = one[1:], other[1:]
+    if other and other[0] == _ANY_LEVELS:
+        one, other = other, one
+    if not one or one[0] != _ANY_LEVELS:
+        return not one and not other
+    return _levels_overlap(one[1:], other) or (bool(other) and _levels_overlap(one, other[1:]))

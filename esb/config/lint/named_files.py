@@ -1,0 +1,58 @@
+"""Warns of files that the configuration names, and that are first opened at a connection. They are no errors, because
+the check may run on another machine than the bus."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from esb.config.model import ComponentSpec, Config, Place
+from esb.config.sections.option_values import leaves
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import message_prefix
+from esb.errors import Problem
+
+CERTIFICATE_KEYS: Final = ("ca", "cert", "key", "client_ca")
+"""The keys of `tls` that name files."""
+
+
+def find_missing_files(config: Config) -> list[Problem]:
+    """One warning for each place that names a file which cannot be read here."""
+    problems = []
+    for place, folder, name in dict.fromkeys((*_of_components(config), *_of_sections(config))):
+        path = folder / name.replace("\0", "")
+        if not os.access(path, os.R_OK):
+            state = "cannot be read" if os.path.lexists(path) else "does not exist"
+            message = f'{message_prefix(place)}"{name}" {state} on this machine'
+            hint = "correct the name; it counts from the folder of the configuration"
+            problems.append(config.locate(place, Problem("W511", message, hint, severity="warning"), None))
+    return problems
+
+
+def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:
+    """A step opens its own files when it is checked, but not those for the connection to a schema registry."""
+    routes = config.routes.values()
+    adapters: list[ComponentSpec] = [*config.targets.values(), *(item for route in routes for item in route.sources)]
+    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    for spec in (*adapters, *steps):
+        component = spec.component
+        declared = component.reach(spec.options).reads if component.reach and component.kind != "step" else ()
+        if component.kind == "step" and spec.option("codec_options") is None and spec.option("tls") is None:
+            continue
+        for path, value in leaves(spec.options, all_fields=True):
+            is_certificate = path[-2:-1] == ("tls",) and path[-1] in CERTIFICATE_KEYS
+            if isinstance(value, str) and value and (is_certificate or value in declared):
+                key = component.name if path[0] == component.main else path[0]
+                inner = path[1:] if key == "codec_options" else (key, *path[1:])
+                yield (*spec.place, *inner), spec.folder or config.folder, value
+
+
+def _of_sections(config: Config) -> Iterator[tuple[Place, Path, str]]:
+    for section in ("bus", "listener", "notify", "auth", "lookup"):
+        for place, value in leaves(config.raw_values.get(section), (section,)):
+            key = str(place[-1]).removeprefix("broker_")
+            is_file = key == "ca" or (key in CERTIFICATE_KEYS and (key != place[-1] or str(place[-2]).endswith("tls")))
+            if is_file and isinstance(value, str) and not value.startswith(("secret:", "env:", "credential:")):
+                yield place, config.folder, value.removeprefix("file:")

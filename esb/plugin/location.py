@@ -1,0 +1,23 @@
+"""The declaration of where a source reads, or a target writes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+
+class Location(Struct, frozen=True):
+    """A queue, topic, file or table. `server` is a URL or `HOST:PORT`; "" for a path on this machine, which counts from
+    `Context.folder`. In `name`, `*` and `{CEL}` match any text within a level, and `**` any number of levels.
+    `separator` is between the levels; without it the name has one."""
+
+    server: str
+    name: str = ""
+    separator: str = ""
+
+    @classmethod
+    def of_files(cls, server: str, folder: str, names: str | Sequence[str], recursive: bool = False) -> list[Location]:
+        """The files with these patterns or templates in a folder, and with `recursive` in the folders below it."""
+        begin = f"{folder.rstrip('/')}{'/**' if recursive else ''}"
+        return [cls(server, f"{begin}/{name}", "/") for name in ([names] if isinstance(names, str) else names)]

@@ -1,0 +1,79 @@
+"""The rules that let `esb check` know an adapter: its files, its location and its secrets."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final, get_args
+
+from msgspec.structs import fields
+
+from esb.config.lint.component_files import check_component_files
+from esb.config.lint.named_files import find_missing_files
+from esb.network.tls import Tls
+from esb.plugin.location import Location
+from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
+from esb.testing.plugin_checks.trial import Trial
+
+MISSING_FILE: Final = "missing-file.pem"
+_FILE_OPTION: Final = re.compile(r"(.+_)?(ca|cert|certificate|keystore|truststore|known_hosts)|.+_file")
+_SECRET_OPTION: Final = re.compile(r"(.+_)?(password|passphrase|secret|token|api_key)")
+
+
+def check_declarations(trial: Trial) -> None:
+    """Tries the rules for a source or a target, without opening it."""
+    with trial.report.rule("esb check names a file that is missing") as seen:
+        seen += _try_missing_files(trial)
+    with trial.report.rule("esb check finds a route that feeds itself") as seen:
+        seen.append(_try_locations(trial))
+    with trial.report.rule("the name of a secret is never sent in its place"):
+        _try_secret_names(trial)
+
+
+def _options_of_type(trial: Trial, kind: type) -> Iterator[str]:
+    """The keys of the options that can have exactly this type."""
+    for item in fields(trial.component.options):
+        if kind is item.type or kind in get_args(item.type):
+            yield trial.component.name if item.name == trial.component.main else item.encode_name
+
+
+def _is_refused(trial: Trial, key: str, value: Any) -> bool:
+    """Whether `esb check` reports this value of an option."""
+    try:
+        services = trial.configure(trial.new_folder(), {key: value})
+    except Stuck:
+        return True
+    problems = [*find_missing_files(services.config), *check_component_files(services.config, services.context)]
+    return any(MISSING_FILE in problem.message for problem in problems)
+
+
+def _try_missing_files(trial: Trial) -> list[str]:
+    tried: dict[str, Any] = {key: MISSING_FILE for key in _options_of_type(trial, str) if _FILE_OPTION.fullmatch(key)}
+    tried |= {key: {"ca": MISSING_FILE} for key in _options_of_type(trial, Tls)}
+    if not tried:
+        raise NotTried("no option names a file")
+    for key, value in tried.items():
+        if not _is_refused(trial, key, value):
+            raise Violation(f"the check is silent about {key}; write reach=lambda options: Reach(reads=[...])")
+    return list(tried)
+
+
+def _try_locations(trial: Trial) -> str:
+    component = trial.component
+    other = trial.registry.components.get(("source" if component.kind == "target" else "target", component.name))
+    if other is None:
+        raise NotTried("it has only one direction")
+    if component.locations is None:
+        if other.locations is not None:
+            raise Violation(f"only the {other.kind} declares its locations, so they cannot be compared")
+        return "by its options"
+    found = list(component.locations(trial.spec(trial.configure(trial.new_folder()).config).options))
+    if not all(isinstance(item, Location) for item in found):
+        raise Violation("locations must give a list of Location")
+    return "by its locations"
+
+
+def _try_secret_names(trial: Trial) -> None:
+    for key in _options_of_type(trial, str):
+        if _SECRET_OPTION.fullmatch(key):
+            raise Violation(f"the option {key} is a plain text; give it the type Secret, and call context.secret")
