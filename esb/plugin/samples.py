@@ -97,6 +97,8 @@ class Sample(Struct, frozen=True, kw_only=True):
     verdicts: tuple[Verdict, ...] = ("yes", "no", "later")
     """The answers that the protocol of a source has. Without "later" its only refusal asks for a repeat too; without
     any it acknowledges nothing."""
+    keep_alive: bytes | None = None
+    """Sources: a body that is no message in this protocol, and is acknowledged without `accept`."""
     media_type: str = ""
     target_peer: Callable[[Script], AbstractAsyncContextManager[Mapping[str, Any]]] | None = None
     """Starts a stand-in on the loopback, and yields the options that lead the target to it, as in the configuration."""

@@ -121,7 +121,7 @@ class _Readers:
 
 
 def _have_same_address(source: ComponentSpec, target: ComponentSpec) -> bool:
-    """For components without `locations`: the main option is equal, and each shared one that is required or names a place."""
+    """For components without `locations`: the main option is equal, and those that are required or name a place."""
     if source.component.name != target.component.name or source.main_value != target.main_value:
         return False
     required = [{item.name for item in fields(spec.options) if item.required} for spec in (source, target)]

@@ -45,7 +45,7 @@ async def check_source_contents(trial: Trial) -> None:
         if not trial.sample.verdicts:
             raise NotTried("its protocol has no acknowledgement")
         async with open_session(trial) as session:
-            for body in (b"", b"?"):
+            for body in (item for item in (b"", b"?") if item != trial.sample.keep_alive):
                 if await _is_acknowledged(session, body) and not session.accept.stored:
                     raise Violation(f"lost: the body {body!r} is acknowledged, and has not reached accept")
                 session.accept.stored.clear()

@@ -8,11 +8,15 @@ from typing import Any, Final, get_args
 
 from msgspec.structs import fields
 
+from esb.clock import SystemClock
 from esb.config.lint.component_files import check_component_files
 from esb.config.lint.named_files import find_missing_files
+from esb.engine.routing.component_services import BusServices
+from esb.errors import ConfigError
 from esb.network.tls import Tls
 from esb.plugin.location import Location
-from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
+from esb.testing.plugin_checks.examples import Example
+from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.trial import Trial
 
 MISSING_FILE: Final = "missing-file.pem"
@@ -40,10 +44,11 @@ def _options_of_type(trial: Trial, kind: type) -> Iterator[str]:
 def _is_refused(trial: Trial, key: str, value: Any) -> bool:
     """Whether `esb check` reports this value of an option."""
     try:
-        services = trial.configure(trial.new_folder(), {key: value})
-    except Stuck:
+        config = Example(trial.component).change({key: value}).load(trial.new_folder(), trial.registry)
+    except ConfigError:
         return True
-    problems = [*find_missing_files(services.config), *check_component_files(services.config, services.context)]
+    services = BusServices(config, trial.registry, SystemClock())
+    problems = [*find_missing_files(config), *check_component_files(config, services.context)]
     return any(MISSING_FILE in problem.message for problem in problems)
 
 
@@ -67,7 +72,7 @@ def _try_locations(trial: Trial) -> str:
         if other.locations is not None:
             raise Violation(f"only the {other.kind} declares its locations, so they cannot be compared")
         return "by its options"
-    found = list(component.locations(trial.spec(trial.configure(trial.new_folder()).config).options))
+    found = list(component.locations(trial.spec(Example(component).load(trial.new_folder(), trial.registry)).options))
     if not all(isinstance(item, Location) for item in found):
         raise Violation("locations must give a list of Location")
     return "by its locations"

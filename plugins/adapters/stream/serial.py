@@ -137,7 +137,7 @@ SERIAL_SOURCE: Final = Component(
     traits=source_traits,
     answers=True,
     example='from = { serial = "/dev/ttyS0", baud = 9600, frame = "crlf" }',
-    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no")),
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no"), keep_alive=b""),
 )
 
 SERIAL_TARGET: Final = Component(

@@ -152,7 +152,7 @@ TCP_SOURCE: Final = Component(
     traits=source_traits,
     answers=True,
     example='from = { tcp = "127.0.0.1:4001", frame = "stx-etx", ack = "<ACK>", nak = "<NAK>" }',
-    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no")),
+    sample=Sample(body=SAMPLE_BODY, source_peer=_source_peer, verdicts=("yes", "no"), keep_alive=b""),
 )
 
 TCP_TARGET: Final = Component(

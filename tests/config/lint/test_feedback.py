@@ -10,7 +10,7 @@ CIRCLES = {
     "file": ('file = "./in/", match = "*.csv"', 'file = "PLACE", name = "{message.id}.csv"'),
     "ftp": ('ftp = "ftps://a@h/in", password = "secret:s"', 'ftp = "ftps://b@h/PLACE/", password = "secret:s"'),
     "http": ('http = "POST /in"', 'http = "POST http://localhost:8080/PLACE"'),
-    "kafka": ("""kafka = "a:9092,b:9092", topic = '^in\\..*', group = "g\"""", 'kafka = "b:9092", topic = "PLACE.{message.id}"'),
+    "kafka": ("""kafka = "a:9092,b:9092", topic = 'in.a', group = "g\"""", 'kafka = "b:9092", topic = "PLACE.{message.id}"'),
     "mllp": ('mllp = "0.0.0.0:2575"', 'mllp = "HOST:2575"'),
     "mqtt": ('mqtt = "mqtt://h", topic = "$share/g/in/+/#", client_id = "c"', 'mqtt = "mqtt://h", topic = "PLACE/{message.id}"'),
     "s3": (f's3 = "s3://bucket/in", recursive = true, {AWS}', f's3 = "s3://bucket/PLACE/a", {AWS}'),

@@ -5,7 +5,7 @@ from support.dry_runs import run_command
 from support.small_configs import HEAD
 
 ROUTE = '[target.out]\nmemory = "out"\n[route.a]\nfrom = { memory = "in" }\nto = ["out"]\n'
-REGISTRY = 'registry = { url = "https://127.0.0.1:9", tls = { ca = "x.pem" } }'
+REGISTRY = 'registry = "https://127.0.0.1:9", tls = { ca = "x.pem" }'
 
 
 @pytest.mark.parametrize(
@@ -21,6 +21,6 @@ REGISTRY = 'registry = { url = "https://127.0.0.1:9", tls = { ca = "x.pem" } }'
 )
 def test_a_missing_file_is_named_until_it_is_there(tmp_path, text):
     (tmp_path / "routes.toml").write_text(HEAD + text)
-    assert "W511" in (output := run_command("check", "-c", str(tmp_path / "routes.toml"))[1]), output
+    assert "W511" in (output := run_command("check", str(tmp_path / "routes.toml"))[1]), output
     (tmp_path / "x.pem").touch()
-    assert "W511" not in run_command("check", "-c", str(tmp_path / "routes.toml"))[1]
+    assert "W511" not in run_command("check", str(tmp_path / "routes.toml"))[1]
