@@ -59,6 +59,7 @@ from esb.message.path_choice import PathChoice
 from esb.message.proto_compiler import compile_proto
 from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.schemas import Schema
+from esb.message.sent_secrets import SentSecrets
 from esb.message.tree import levels_of, rows_of, spell_tree
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TreeRules
@@ -117,6 +118,7 @@ from esb.plugin.option_types import (
 from esb.plugin.reach import Reach
 from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
+from esb.plugin.reply_headers import ReplyHeaders
 from esb.plugin.samples import Move, PeerServer, Sample, Script, SourcePeer, Verdict, lazy_peer
 from esb.plugin.sources import (
     Accept,
@@ -136,7 +138,7 @@ from esb.plugin.sources import (
 )
 from esb.plugin.steps import Block, Dropped, Fold, Folded, Inner, Parked, Run, Step, instead, value_for_missing
 from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
-from esb.redaction import is_secret, one_line, quoted, shown
+from esb.redaction import is_login_header, is_secret, one_line, quoted, shown
 
 __all__ = [
     "Accept",
@@ -255,6 +257,7 @@ __all__ = [
     "Remote",
     "RemoteStep",
     "Reply",
+    "ReplyHeaders",
     "ReplyMark",
     "Run",
     "Sample",
@@ -264,6 +267,7 @@ __all__ = [
     "Secret",
     "SecretMissing",
     "Seek",
+    "SentSecrets",
     "SerialStep",
     "ServerTls",
     "Share",
@@ -312,6 +316,7 @@ __all__ = [
     "hook",
     "install_hint",
     "instead",
+    "is_login_header",
     "is_secret",
     "key_of",
     "key_text",

@@ -49,6 +49,8 @@ class ReplySpec(Struct, frozen=True):
     target: str | None = None
     timeout: float = 30.0
     late: Literal["expire", "deliver"] = "expire"
+    headers: tuple[tuple[str, str], ...] = ()
+    """The name and the template of each header that the source adds to its response."""
 
     @property
     def text(self) -> str:

@@ -18,6 +18,7 @@ from esb.expressions.functions import STANDARD, Function, key_functions, plugin_
 from esb.expressions.lexer import syntax_error
 from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import Program, TemplateProgram
+from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
 from esb.expressions.time_checks import TimeChecks
 from esb.expressions.time_functions import GETTERS
@@ -191,6 +192,8 @@ class Environment:
                 literal, place = literal + text[place:end], end
             elif text[place : place + 2] == letter * 2:
                 literal, place = literal + letter, place + 2
+            elif reference := BRACED_REFERENCE.match(text, place):
+                literal, place = literal + reference[0], reference.end()
             elif letter == "}":
                 raise syntax_error(text, place, place + 1, "a } without its {", "write }} for a brace", "E226")
             else:

@@ -184,7 +184,26 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "the results are given out from the first one",
         "all 4 are parked",
     ),
+    # -- addresses
+    "secret_in_text": Difference(
+        "Addresses",
+        "`?key=secret:shop` in a URL, or `secret:shop` in `headers`",
+        "these letters are sent, with a warning; `{secret:shop}` sends the secret",
+        "the secret is sent. In other texts `esb check` refuses it",
+    ),
+    "empty_address_part": Difference(
+        "Addresses",
+        "an empty value in the routing key `orders.{body.land}`, or in the URL `/order-{body.id}`",
+        "sent to `orders.` and `/order-`",
+        "refused, as in both formats for `/orders/{body.id}`",
+    ),
     # -- defaults
+    "packed_request": Difference(
+        "Defaults",
+        "a body in gzip whose message has the header `content-encoding`, at a target `http`",
+        "sent without that header",
+        "sent with `Content-Encoding: gzip`",
+    ),
     "typed_times": Difference(
         "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"
     ),

@@ -7,6 +7,8 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
+from esb.message.sent_secrets import SentSecrets
+
 
 class Exchange(Struct):
     """One request and its response, filled in during the attempt."""
@@ -24,6 +26,8 @@ class Exchange(Struct):
     """Whether the target cannot have the message yet."""
     skipped: str = ""
     """Describes bytes that came and were not the response. The error of a timeout ends with this text."""
+    secrets: SentSecrets | None = None
+    """The secrets in the request, other than logins. They are hidden in all that is stored of the attempt."""
 
     @contextmanager
     def before_sending(self) -> Iterator[None]:
@@ -40,6 +44,15 @@ class Exchange(Struct):
         secrets are removed before anything is stored."""
         self.address, self.logins, self.has_body = str(address), tuple(logins), has_body
         self.headers = {str(name): str(value) for name, value in headers.items()}
+        if self.secrets is not None:
+            self.address = self.secrets.hide(self.address)
+            self.headers = {name: self.secrets.hide(value) for name, value in self.headers.items()}
+
+    def sent_secrets(self) -> SentSecrets:
+        """The secrets of the request, for an adapter that adds one."""
+        if self.secrets is None:
+            self.secrets = SentSecrets()
+        return self.secrets
 
     def response(self, status: int, body: bytes = b"") -> None:
         """Records the response. Without this call the reply of the receipt, or the evidence of the error, is kept."""

@@ -166,6 +166,7 @@ class ReplyMark(Struct, frozen=True):
 
     status: int = 200
     to: str | None = None
+    headers: Mapping[str, str] = {}
 
 
 Told = ReplyMark

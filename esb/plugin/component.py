@@ -58,7 +58,7 @@ Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days",
     "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
-    "guarded",
+    "guarded", "reply headers",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -71,6 +71,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "
     "`listener`, where it has them",
     "guarded": "sources: admits only known senders without `auth`, for example by a signature",
+    "reply headers": "sources: sends `Context.reply_headers` with its response to an accepted message",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "
@@ -190,6 +191,9 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
     check_files: Callable[[O, Context], object] | None = None
     """Reads the files that describe the peer, such as a WSDL, and raises OptionError; connects to nothing. The
     component is opened again when a file in `contracts` has changed."""
+    secret_options: Sequence[str] | None = None
+    """The options whose text may have `{secret:NAME}`; without it the `headers` of a target. A target gets its
+    templates with the secrets in `Delivery.values`. A source calls `Text.with_secrets`."""
 
 
 class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
@@ -292,3 +296,10 @@ class Component(_StepFields[O], Generic[O], frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         move_old_fields(self, Component)
+
+
+def takes_secrets(component: Component[Any], path: str) -> bool:
+    """Whether the option with this dotted path is one of `secret_options`, or within one."""
+    default = ("headers",) if component.kind == "target" else ()
+    names = default if component.secret_options is None else component.secret_options
+    return any(path == name or path.startswith(f"{name}.") for name in names)

@@ -18,6 +18,7 @@ from esb.keys import Keys, parse_keys
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
 from esb.message.message import Message
+from esb.message.sent_secrets import SentSecrets
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.numbering import Acknowledgement
@@ -52,6 +53,11 @@ class Text(Protocol):
     text: str
 
     def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
+
+    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
+        """The template with the current secrets in place of their references, for one request. `sent` gets them.
+        Raises Unauthorized when one cannot be read."""
+        ...
 
     def key(self, message: Message, /, *, required: bool = True) -> str:
         """The template as a key, by the rules of the configuration's format. In format 2 each placeholder is written
@@ -251,6 +257,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """Targets: the header under which the delivery id is sent."""
     reply: str | None = None
     """Sources: the option `reply`, such as "202 after stored" or "from:erp"."""
+    reply_headers: Mapping[str, str] = {}
+    """Sources: the templates of the `headers` in the option `reply`, by name."""
     encoding: str | None = None
     """Sources: the encoding that the route's first read expects."""
     share: Share = Share()

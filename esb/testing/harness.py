@@ -336,7 +336,7 @@ def with_doubles(config: Config, doubles: Mapping[str, Double]) -> Config:
 
 
 def _double_component(double: Double, real: Component[Any]) -> Component[Any]:
-    return replace(real, open=double.open, probe=None, trusted=True)
+    return replace(real, open=double.open, probe=None, trusted=True, secret_options=())
 
 
 def without_sources(config: Config) -> Config:

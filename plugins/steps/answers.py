@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from esb_plugins.steps.reply import Reply
 from msgspec import Meta, Struct, field
 
-from esb import Component, Context, StepEffect, Template, hook
+from esb import Component, Context, HeaderTemplate, ReplyHeaders, StepEffect, Template, hook
 
 
 class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -19,11 +19,12 @@ class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
     key: Template
     value: Template = field(name="with", default=Template("{body}"))
     status: Annotated[int, Meta(ge=200, le=599)] = 200
+    headers: dict[str, HeaderTemplate] = {}
 
 
 def _open(options: AnswersOptions, context: Context) -> AbstractAsyncContextManager[Reply]:
     value, key = context.template(options.value), context.template(options.key)
-    return nullcontext(Reply(value, options.status, context, key))
+    return nullcontext(Reply(value, options.status, options.headers, context, key))
 
 
 @hook
@@ -36,6 +37,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=AnswersOptions,
             main="key",
             open=_open,
+            check=lambda options: ReplyHeaders.check(options.headers),
             trusted=True,
             effect=lambda options: StepEffect(body="same", replies_to="other"),
             example="""[route.orders]

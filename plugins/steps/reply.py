@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from esb import Component, Context, Message, MessageError, ReplyMark, StepEffect, Template, Text, hook
+from esb import (
+    Component,
+    Context,
+    HeaderTemplate,
+    Message,
+    MessageError,
+    ReplyHeaders,
+    ReplyMark,
+    StepEffect,
+    Template,
+    Text,
+    hook,
+)
 
 
 class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -17,12 +29,16 @@ class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
     value: Template
     status: Annotated[int, Meta(ge=200, le=599)] = 200
+    headers: dict[str, HeaderTemplate] = {}
 
 
 class Reply:
     """Creates a reply. Only the first one of a message counts. With a `key` it is for the sender of another message."""
 
-    def __init__(self, value: Text, status: int, context: Context, key: Text | None = None) -> None:
+    def __init__(
+        self, value: Text, status: int, headers: Mapping[str, str], context: Context, key: Text | None = None
+    ) -> None:
+        self._headers = ReplyHeaders(headers, context)
         self._value = value
         self._json = context.codec("json")
         self._context = context
@@ -31,7 +47,10 @@ class Reply:
 
     def apply(self, message: Message) -> Sequence[Message]:
         reply_to = None if self._key is None else self._key.key(message)
-        return (message, self._build_reply(message).with_(aside=ReplyMark(self._status, reply_to)))
+        reply, headers = self._build_reply(message), self._headers.fill(message) if self._headers else {}
+        for name in [name for name in headers if name.lower() == "content-type"]:
+            reply = reply.with_(media_type=headers.pop(name))
+        return (message, reply.with_(aside=ReplyMark(self._status, reply_to, headers)))
 
     def explain_result(self, message: Message) -> str:
         """Describes the reply, for `esb explain`."""
@@ -50,7 +69,7 @@ class Reply:
 
 
 def _open(options: ReplyOptions, context: Context) -> AbstractAsyncContextManager[Reply]:
-    return nullcontext(Reply(context.template(options.value), options.status, context))
+    return nullcontext(Reply(context.template(options.value), options.status, options.headers, context))
 
 
 @hook
@@ -63,6 +82,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             options=ReplyOptions,
             main="value",
             open=_open,
+            check=lambda options: ReplyHeaders.check(options.headers),
             trusted=True,
             effect=lambda options: StepEffect(body="same", replies_to="sender"),
             example="""[route.price]

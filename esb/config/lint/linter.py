@@ -15,7 +15,8 @@ from esb.config.lint.feedback import check_feedback
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
-from esb.config.lint.replies import ReplyRules
+from esb.config.lint.replies import ReplyRules, check_reply_headers
+from esb.config.lint.secret_names import SecretNames
 from esb.config.lint.spelt_values import check_spelt_values
 from esb.config.lint.targets import (
     check_conflict_status,
@@ -48,6 +49,7 @@ from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
+from esb.expressions.secret_references import REFERENCE
 from esb.expressions.syntax_tree import Constant
 from esb.message.tree_path import chooses_items
 from esb.plugin.component import Component
@@ -198,6 +200,7 @@ class Linter:
         check_responses(self._config, self._diagnostics)
         self._exclusive.check_ports()
         check_plain_secrets(self._config, self._diagnostics, self._expressions)
+        SecretNames(self._config, self._diagnostics, self._expressions).check(self._context)
         _check_similar_names(self._config, self._diagnostics)
         check_target_names(self._config, self._diagnostics)
         check_slip_stops(self._config, self._diagnostics)
@@ -224,6 +227,7 @@ class Linter:
             self._check_component(source)
             self._check_varies("once", source.once, source.place)
             check_callers(self._config, source, self._diagnostics)
+            check_reply_headers(source, self._diagnostics, self._expressions)
             self._check_login(source, inbound={"http", "login"}.isdisjoint(source.traits))
         if all(source.once is not route.once for source in route.sources):
             self._check_varies("once", route.once, route.place)
@@ -335,7 +339,8 @@ class Linter:
 
     def _check_plain_secret(self, value: Template, place: Place) -> None:
         """Reports a header or a URL that contains its secret."""
-        if self._expressions.is_literal_secret(str(place[-1]), value) or _URL_WITH_LOGIN.search(value):
+        text = REFERENCE.sub("{}", value) if self._config.format > 1 else value
+        if self._expressions.is_literal_secret(str(place[-1]), text) or _URL_WITH_LOGIN.search(text):
             hint = "move it to an [auth.NAME], with a reference to the secret"
             self._diagnostics.add(place, "E172", f"{message_prefix(place)}the configuration contains a secret", hint)
 

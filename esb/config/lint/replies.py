@@ -9,13 +9,28 @@ from typing import Final
 from esb.config.model import Config, Place, RecipientSpec, ReplySpec, RouteSpec, SourceSpec, StepSpec
 from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step, has_reply_step
+from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import part_once
 from esb.config.sections.stateful import first_stored_step, is_stateful, joins_parts, runs_from_store
 from esb.config.sections.unavailable import steps_before_delivery
-from esb.config.toml.diagnostics import Diagnostics
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.expressions.program import root_of
 from esb.plugin.remote_steps import requested_route
 
 _BODY_VARIABLES: Final = re.compile(r"\b(body|raw|xpath)\b")
+
+
+def check_reply_headers(source: SourceSpec, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
+    """A source writes the headers of its `reply` itself, from what it knows without the route."""
+    place, prefix = (*source.place, "reply", "headers"), message_prefix(source.place)
+    if source.reply.headers and source.component.answers and "reply headers" not in source.traits:
+        message = f"{prefix}the reply of a {source.component.name} source has no headers"
+        diagnostics.add(place, "E177", message, "remove headers", key=True)
+    for name, text in source.reply.headers:
+        for field in sorted(field for program in expressions.parse_all(text, True) for field in program.fields):
+            if field != "message.id" and root_of(field) not in ("header", "source"):
+                hint = "use header, source and message.id, or the headers of the step reply"
+                diagnostics.add((*place, name), "E177", f"{prefix}a source cannot reply with {field}", hint)
 
 
 class ReplyRules:

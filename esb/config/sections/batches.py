@@ -14,6 +14,7 @@ from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
+from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.message.batch_envelope import BatchEnvelope
 from esb.plugin.option_types import NameTemplate, Template
 
@@ -129,4 +130,4 @@ def _depends_on_message(value: object, batch: BatchSpec | None) -> bool:
     its first message gives."""
     if isinstance(value, NameTemplate) and batch is not None and (batch.envelope or batch.form not in BATCH_FORMS):
         return "{" in value.replace("{message.id}", "")
-    return isinstance(value, Template) and "{" in value
+    return isinstance(value, Template) and "{" in BRACED_REFERENCE.sub("", value)

@@ -111,6 +111,8 @@ class ExpressionChecker:
         self._registry = registry
         self.checked: list[tuple[Place, int, Program]] = []
         """Each valid expression with its place, and its offset in the text there."""
+        self.template_places: set[Place] = set()
+        """The place of each template with a brace."""
         self._format = ConfigFormat(config.format)
         self._named: dict[str, Mapping[str, str]] = {}
         """The named values of each expression of a map, once it has been checked."""
@@ -160,6 +162,8 @@ class ExpressionChecker:
             self.check_constant_text(json.loads(text), place, scope)
         if template and "{" not in text and "}" not in text:
             return
+        if template:
+            self.template_places.add(place)
         known = self._config.raw_values.get("lookup", {})  # a lookup with an invalid file is defined too
         for found in _LOOKUP_CALL.finditer(text):
             if found[2] not in known:

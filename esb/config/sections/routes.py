@@ -197,6 +197,8 @@ def _read_call_reply(context: ParseContext, value: Any, place: Place) -> ReplySp
         if isinstance(item, Mapping) and "route" in item and "reply" in item:
             here: Place = (*place, "from", index) if isinstance(value, list) else (*place, "from")
             spec = _read_reply(context, item, here)
+            if spec.headers:
+                context.report_invalid((*here, "reply", "headers"), "a route gets no headers", "remove headers")
             if spec.kind != "from":
                 hint = 'write reply = "from:TARGET" or "from:route:NAME"'
                 context.report_invalid((*here, "reply"), "a request needs a reply from a target or route", hint)
@@ -253,6 +255,7 @@ def _read_reply(context: ParseContext, value: Mapping[str, Any], place: Place) -
     here: Place = (*place, "reply")
     given = value["reply"]
     spec = forms.parse_or_report(lambda: forms.parse_reply(given), here, context.diagnostics) or ReplySpec()
+    context.expressions += [ExpressionText(text, (*here, "headers", name), True) for name, text in spec.headers]
     if spec.target is not None:
         if isinstance(given, Mapping):
             key = "from" if "from" in given else "answer"

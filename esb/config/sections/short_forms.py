@@ -11,7 +11,9 @@ from msgspec.structs import replace
 
 from esb.config.model import OutcomeSpec, Place, ReplySpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_word
+from esb.errors import OptionError
 from esb.plugin.option_types import Duration, Rate, check_time_limit
+from esb.plugin.reply_headers import ReplyHeaders
 
 T = TypeVar("T")
 BAD_OUTCOMES: Final = ("quarantine", "reply", "dead", "note")
@@ -19,6 +21,7 @@ UNMATCHED_OUTCOMES: Final = ("park", "dead", "drop", "reply")
 CASE_OUTCOMES: Final = ("drop", "park", "dead", "reply")
 _OUTCOMES_WITH_REASON: Final = ("drop", "park", "dead", "quarantine", "reply")
 _OUTCOME_EXAMPLES: Final = {"reply": '"reply 422 why"', "drop": '{ drop = "why" }'}
+_REPLY_KEYS: Final = ("answer", "from", "timeout", "late", "headers")
 _REPLY_HINT: Final = (
     'write "202 after stored", "200 after delivered", "200 after delivered:TARGET", "from:TARGET" or "from:route:NAME"'
 )
@@ -110,7 +113,8 @@ def parse_reply(value: Any) -> ReplySpec:
     if isinstance(value, str):
         return _parse_reply_text(value)
     if isinstance(value, Mapping):
-        return _with_timeout(_parse_long_reply(value), value)
+        headers = _parse_reply_headers(value.get("headers", {}))
+        return replace(_with_timeout(_parse_long_reply(value), value), headers=headers)
     raise ShortFormError("E143", "this is not a reply", _REPLY_HINT)
 
 
@@ -136,15 +140,29 @@ def _parse_reply_text(value: str, key: str = "") -> ReplySpec:
 
 def _parse_long_reply(value: Mapping[str, Any]) -> ReplySpec:
     for key in value:
-        if key not in ("answer", "from", "timeout", "late"):
-            hint = suggest_word(key, ("answer", "from", "timeout", "late"))
-            raise ShortFormError("E110", f'unknown key "{key}"', hint, key=key)
+        if key not in _REPLY_KEYS:
+            raise ShortFormError("E110", f'unknown key "{key}"', suggest_word(key, _REPLY_KEYS), key=key)
+    if list(value) == ["headers"]:
+        return ReplySpec()
     if isinstance(value.get("answer"), str) and "from" not in value:
         return _parse_reply_text(value["answer"], "answer")
     if isinstance(value.get("from"), str) and "answer" not in value:
         return ReplySpec("from", 200, value["from"].removeprefix("from:"))
     hint = 'write { from = "TARGET", timeout = "5s" } or { answer = "200 after delivered", timeout = "5s" }'
     raise ShortFormError("E143", "this is not a reply", hint)
+
+
+def _parse_reply_headers(value: Any) -> tuple[tuple[str, str], ...]:
+    if not isinstance(value, Mapping) or not all(isinstance(text, str) for text in value.values()):
+        raise ShortFormError("E112", "headers must be texts by name", 'write { X-Id = "{message.id}" }', key="headers")
+    try:
+        ReplyHeaders.check(value)
+    except OptionError as error:
+        raise ShortFormError(error.problems[0].code, error.problems[0].message, "remove it", key="headers") from None
+    if "content-type" in map(str.lower, value):
+        hint = "set it in the headers of the step reply"
+        raise ShortFormError("E120", "the Content-Type belongs to the body of the reply", hint, key="headers")
+    return tuple(value.items())
 
 
 def _with_timeout(base: ReplySpec, value: Mapping[str, Any]) -> ReplySpec:

@@ -52,7 +52,8 @@ def describe_value(value: Any, name: str = "") -> str:
             status = str(value.status) if value.kind == "reply" else ""
             return " ".join(filter(None, (value.kind, status, value.reason)))
         case ReplySpec():
-            return f"from {value.target}" if value.kind == "from" else f"{value.status} after {value.kind}"
+            when = f"from {value.target}" if value.kind == "from" else f"{value.status} after {value.kind}"
+            return f"{when}, headers {describe_value(dict(value.headers))}" if value.headers else when
         case Struct():
             return (
                 ", ".join(f"{key} {describe_value(item, key)}" for key, item in non_default_fields(value).items())

@@ -163,7 +163,7 @@ def _short_form_definitions() -> Schema:
             "anyOf": [
                 {"type": "string", "pattern": r"^(2\d\d after (stored|delivered)|from:)"},
                 _closed_object({"answer": _TEXT, "from": _TEXT, "timeout": _TYPE_SCHEMAS[units.Duration],
-                         "late": {"enum": ["expire", "deliver"]}}),
+                         "late": {"enum": ["expire", "deliver"]}, "headers": {"additionalProperties": _TEXT}}),
             ]
         },
     }  # fmt: skip

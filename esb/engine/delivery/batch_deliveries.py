@@ -109,6 +109,7 @@ class BatchDeliveries:
             return await self._deliver_many(target, task, deliveries)
         joined = await join_deliveries(batch.id, deliveries, self._joiner)
         joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
+        joined.exchange.secrets = deliveries[0].exchange.secrets
         for row in batch.rows:
             row.exchange = joined.exchange
         deliver = partial(self._connection.deliver, task=task)

@@ -14,9 +14,12 @@ from esb.engine.routing.reply_correlation import reply_spec_for
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.expressions import TemplateProgram
+from esb.expressions.secret_references import SecretWriter
 from esb.message.delivery_marks import REQUEST_ID_KEY, RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
 from esb.message.message import Delivery
+from esb.message.sent_secrets import SentSecrets
+from esb.plugin.component import takes_secrets
 from esb.plugin.option_types import QUOTING
 
 _NO_HEADERS: Mapping[str, str] = {}
@@ -40,7 +43,7 @@ def compile_templates(
 class DeliveryBuilder:
     """Builds the deliveries of one target. `programs` are the templates in its options. The main option is the
     address of each attempt, unless the adapter reports another. `replies` are the reply settings of routes whose
-    senders wait."""
+    senders wait. `secrets` writes the secrets into the options that take them."""
 
     def __init__(
         self,
@@ -48,7 +51,14 @@ class DeliveryBuilder:
         programs: Mapping[str, tuple[TemplateProgram, str | None]],
         store: Store,
         replies: Mapping[str, ReplySpec] = {},
+        secrets: SecretWriter | None = None,
     ) -> None:
+        self._secrets = secrets
+        self._with_secrets = {
+            path: item
+            for path, item in programs.items()
+            if secrets is not None and takes_secrets(spec.component, path) and secrets.has_references(item[0])
+        }
         self._replies = replies
         self._responds = spec.responds in ("yes", "once")
         self._store = store
@@ -63,13 +73,15 @@ class DeliveryBuilder:
 
     def build(self, row: StoredDelivery) -> Delivery:
         """The delivery with the current address of its target. Raises NeedsAttention when the address needs a value
-        that was not planned."""
+        that was not planned, and Unauthorized when a secret cannot be read."""
         if self._templates:
             values = self._values(row)
             row.exchange = exchange = Exchange(self._address_of(values), _NO_HEADERS)
         else:
             values = self._constants
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
+        if self._with_secrets:
+            values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
         # Python builds a dict for a call with more than 15 keywords, which is slower.
         delivery = Delivery(
             id=row.id,
@@ -111,6 +123,14 @@ class DeliveryBuilder:
 
     def _address_of(self, values: Mapping[str, str]) -> str:
         return f"{self._kind} {values.get(self._main, self._address)}"
+
+    def _values_with_secrets(self, row: StoredDelivery, sent: SentSecrets) -> dict[str, str]:
+        """The secrets go into the template before the values of the message do, so that no value can name one."""
+        assert self._secrets is not None
+        return {
+            path: fill_template(self._secrets.write(program, quote, sent), quote, row.values)
+            for path, (program, quote) in self._with_secrets.items()
+        }
 
     def _values(self, row: StoredDelivery) -> dict[str, str]:
         values = dict(self._constants)

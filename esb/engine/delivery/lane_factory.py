@@ -24,6 +24,7 @@ from esb.engine.delivery.target_group import TargetGroup
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
+from esb.expressions.secret_references import SecretWriter
 from esb.plugin import blocking_adapter
 
 
@@ -48,7 +49,8 @@ def make_lane(
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
     connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers)
     templates = compile_templates(spec, services.environment.compile_template)
-    builder = DeliveryBuilder(spec, templates, context.store, context.replies)
+    secrets = SecretWriter(services.secrets, services.format)
+    builder = DeliveryBuilder(spec, templates, context.store, context.replies, secrets)
     wrapper = slots.wrap_sender(spec, services)
     sender: Sender = key_owner or DirectSender(connection, builder, wrapper)
     policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)

@@ -28,7 +28,15 @@ _NO_EXCHANGE: Final = Exchange()
 class SentRecorder:
     """Makes the records and the notes of the attempts of one lane. Each attempt begins with `prepare`."""
 
-    __slots__ = ("_headers", "_last_note", "_login_names", "_secrets", "_secrets_of", "_sent_headers")
+    __slots__ = (
+        "_has_sent_secrets",
+        "_headers",
+        "_last_note",
+        "_login_names",
+        "_secrets",
+        "_secrets_of",
+        "_sent_headers",
+    )
 
     def __init__(self) -> None:
         self._sent_headers: Mapping[str, str] = {}
@@ -37,6 +45,7 @@ class SentRecorder:
         self._secrets_of: tuple[frozenset[str], list[str]] = (frozenset(), [])
         self._secrets: tuple[str, ...] = ()
         self._last_note = ("", "")
+        self._has_sent_secrets = False
 
     def prepare(self, exchange: Exchange | None, secrets: frozenset[str]) -> None:
         """Takes over the headers and the logins of an attempt. `secrets` are the values of `[secrets]`."""
@@ -45,9 +54,11 @@ class SentRecorder:
         if exchange.headers != self._sent_headers or exchange.logins != self._login_names:
             self._sent_headers, self._login_names = exchange.headers, exchange.logins
             self._headers, logins = _split_headers(exchange)
-        if (secrets, logins) != self._secrets_of:
+        if (secrets, logins) != self._secrets_of or exchange.secrets is not None or self._has_sent_secrets:
             self._secrets_of, self._secrets = (secrets, logins), _search_terms(secrets.union(logins))
-            self._last_note = ("", "")
+            self._last_note, self._has_sent_secrets = ("", ""), exchange.secrets is not None
+            if exchange.secrets is not None:  # these are hidden however short they are
+                self._secrets = tuple(sorted({*self._secrets, *exchange.secrets.spellings}, key=len, reverse=True))
 
     def without_secrets(self, text: str) -> str:
         """The text with `***` for each secret, and with escapes for characters that cannot be stored."""

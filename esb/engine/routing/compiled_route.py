@@ -10,6 +10,7 @@ from itertools import groupby
 from typing import Any, Literal, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.lint.step_reads import reads_of_step
 from esb.config.maps.attributes import with_attribute_defaults
@@ -32,6 +33,7 @@ from esb.engine.routing.content_router import Router
 from esb.engine.staged.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
+from esb.expressions.address_parts import AddressPart, address_parts
 from esb.expressions.body_reads import Read
 from esb.expressions.key_template import KeyTemplate
 from esb.message.config_format import ConfigFormat
@@ -89,12 +91,19 @@ class Placeholder(Struct, frozen=True):
     program: Program
     quote: str | None
     as_key: KeyTemplate | None = None
+    parts: tuple[AddressPart, ...] = ()
+    """The parts of addresses that are empty without this value."""
+    format: ConfigFormat | None = None
 
     def fill(self, scope: Mapping[str, Any]) -> str:
         """The text of the value. Raises MessageError."""
-        if self.as_key is None:
-            return self.program.text_value(scope, self.quote)
-        return self.as_key.fill_for_hash(scope)
+        if self.as_key is not None:
+            return self.as_key.fill_for_hash(scope)
+        text = self.program.text_value(scope, self.quote)
+        if self.parts and not text[:1].isalnum() and self.format is not None:
+            for part in self.parts:
+                part.check(scope, self.format)
+        return text
 
 
 class CompiledTarget(Struct, frozen=True, kw_only=True):
@@ -421,7 +430,8 @@ class RouteCompiler:
         """The placeholders of the target and of its members, since any member may get the delivery."""
         specs = [spec, *(self._config.targets[name] for name in spec.members if name in self._config.targets)]
         found = [item for part in specs for item in iter_placeholders(part.options, self._environment)]
-        return tuple({item.key: item for item in found}.values())
+        parts = {item.key: [part for other in found if other.key == item.key for part in other.parts] for item in found}
+        return tuple({item.key: replace(item, parts=tuple(parts[item.key])) for item in found}.values())
 
     def compile_stand_in(self, name: str) -> CompiledTarget | None:
         """A target that gets the deliveries of a test message in place of another target. None for an unknown name."""
@@ -600,19 +610,16 @@ def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template
 
 
 def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeholder]:
-    """Yields each distinct `{CEL}` of a target's templates, in order."""
-    seen = set()
-    for _, template in iter_templates(options):
-        quote = QUOTING[type(template)]
-        for segment in environment.compile_template(template).segments:
+    """Yields each `{CEL}` of a target's templates, in order."""
+    for path, template in iter_templates(options):
+        quote, program = QUOTING[type(template)], environment.compile_template(template)
+        parts = list(address_parts(path, program, quote))
+        for segment in program.segments:
             if not isinstance(segment, str):
-                key = placeholder_key(segment.text, quote)
-                if key not in seen:
-                    seen.add(key)
-                    alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
-                    yield Placeholder(
-                        key, segment, quote, KeyTemplate(alone, environment.format) if quote == AS_KEY else None
-                    )
+                alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
+                as_key = KeyTemplate(alone, environment.format) if quote == AS_KEY else None
+                own = tuple(part for part in parts if part.programs[0] is segment)
+                yield Placeholder(placeholder_key(segment.text, quote), segment, quote, as_key, own, environment.format)
 
 
 def placeholder_key(text: str, quote: str | None) -> str:

@@ -38,12 +38,14 @@ from esb.errors import MessageError, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.key_template import KeyTemplate, value_or_null
+from esb.expressions.secret_references import SecretWriter
 from esb.expressions.tree_access import refuse_repeated
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
+from esb.message.sent_secrets import SentSecrets
 from esb.network.callers.gate import Gate
 from esb.network.egress import enforce_egress
 from esb.network.schema_cache import SchemaCache
@@ -121,6 +123,10 @@ class ScopedText:
         if mask is None or not isinstance(given, Message):
             return self._program.fill(scope)
         return fill_masked(self._program, scope, given, mask)
+
+    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> ScopedText:
+        writer = SecretWriter(self._services.secrets, self._services.format)
+        return ScopedText(writer.write(self._program, quote, sent), self._services)
 
     def key(self, message: Message, /, *, required: bool = True) -> str:
         return self._key.fill_text(self._services.scope(message), required=required)
@@ -340,6 +346,7 @@ class BusServices(Services):
             config_format=self.format,
             id_header=getattr(spec, "id_header", None),
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
+            reply_headers=dict(spec.reply.headers) if isinstance(spec, SourceSpec) else {},
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
             passes_headers=self.config.passes_headers,

@@ -496,6 +496,11 @@ def _separate_copies(result: Sequence[Any], context: PlanContext) -> Sequence[An
         elif context.reply is None:
             to, former = None if aside.to is None else str(aside.to), former_text(aside.to)
             context.reply = Answer(
-                status=aside.status, body=item.written(), media_type=item.media_type, to=to, former_to=former
+                status=aside.status,
+                body=item.written(),
+                media_type=item.media_type,
+                to=to,
+                former_to=former,
+                headers=aside.headers,
             )
     return continuing

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.client import parse_url
 
 from esb import (
+    Context,
+    OptionError,
     Rejected,
+    SentSecrets,
     Unavailable,
     check_egress,
 )
 
 ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
+_VALUE: Final = re.compile(r"\{(?!secret:)")
 _DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
 
 
@@ -40,10 +45,35 @@ def check_host(url: str, hosts: tuple[str, ...]) -> None:
         host = parse_origin(root[0]).host.lower() if root else ""
     except ValueError:
         host = ""
-    for allowed in hosts:
-        if host == allowed.lower() or (allowed.startswith("*.") and host.endswith(allowed[1:].lower())):
-            return
-    raise Rejected(f'the host "{host[:80]}" is not in `hosts`', code="D444")
+    if not is_listed(host, hosts):
+        raise Rejected(f'the host "{host[:80]}" is not in `hosts`', code="D444")
+
+
+def is_listed(host: str, hosts: Iterable[str]) -> bool:
+    return any(host == name or (name.startswith("*.") and host.endswith(name[1:])) for name in map(str.lower, hosts))
+
+
+def check_secret_place(url: str, option: str) -> None:
+    """Raises OptionError for a secret in the host, which is looked up and shown."""
+    if (root := ROOT.match(url)) and "{secret:" in root[0]:
+        raise OptionError(option, "a secret can be in the path or the query of a URL, but not in its host")
+
+
+def fixed_part(url: str) -> str:
+    """The part of a URL's template that no message changes, without the segment or parameter of its first value."""
+    if (value := _VALUE.search(url)) is None:
+        return url
+    fixed = url[: value.start()]
+    return fixed[: max(map(fixed.rfind, "?&" if "?" in fixed else "/")) + 1].rstrip("?&")
+
+
+def with_secrets(text: str, quote: str, context: Context, sent: SentSecrets) -> str:
+    """A text of the configuration without values of a message, with its secrets. Raises Unauthorized."""
+    return str(context.template(text).with_secrets(sent, quote).fill({})) if "secret:" in text else text
+
+
+def has_values(template: str) -> bool:
+    return _VALUE.search(template) is not None
 
 
 def check_chosen_host(url: str) -> None:

@@ -1,6 +1,6 @@
 """The HTTP client of all adapters, with a pool of kept-alive connections.
 
-TLS is always verified and redirects are never followed. Its errors distinguish "nothing was sent" (Unavailable) from
+TLS is always verified. Only redirects.py follows redirects. Errors distinguish "nothing was sent" (Unavailable) from
 "sent, but no response" (MaybeSent).
 """
 
@@ -125,6 +125,10 @@ class ClientSettings(Struct, frozen=True):
     connect: float = 10.0
     trusts_system: bool = False
     close_notify: bool | None = None
+
+    def for_strangers(self) -> ClientSettings:
+        """The settings for a server that a redirect names: it gets no client certificate."""
+        return replace(self, cert=None, key=None, trusts_system=True)
 
 
 class Client:

@@ -72,13 +72,18 @@ def shows_its_end(body: bytes) -> bool:
 
 class Response(Struct, frozen=True):
     """A response. Header names are in lower case. `is_complete` is false when the body was truncated or interrupted.
-    `is_unconfirmed`: it counts as complete, but only the end of TCP, not that of TLS, has ended it."""
+    `is_unconfirmed`: it counts as complete, but only the end of TCP, not that of TLS, has ended it.
+
+    After `redirects` it has come from `url`. `is_result`: an earlier response has said that the work is done."""
 
     status: int
     headers: dict[str, str]
     body: bytes
     is_complete: bool = True
     is_unconfirmed: bool = False
+    url: str = ""
+    redirects: tuple[str, ...] = ()
+    is_result: bool = False
 
 
 class ClientConnection(asyncio.Protocol):

@@ -13,6 +13,10 @@ from esb import Duration, Encoding, Secret, Size
 
 CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
 """Control characters, which no header may contain (RFC 9110, 5.5). A tab is allowed."""
+HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+FRAMING_HEADERS: Final = frozenset(
+    {"connection", "content-length", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade"}
+)
 
 SignatureForm = Literal["standard", "github", "stripe", "plain"]
 _FORM_OF_HEADER: Final[Mapping[str, SignatureForm]] = {

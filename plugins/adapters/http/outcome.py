@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, Protocol
 
 import msgspec
 from esb_plugins.adapters.http.connection import Response
+from msgspec.structs import replace
 
 from esb import (
     Auth,
@@ -43,16 +44,18 @@ MAX_EVIDENCE_BYTES: Final = 4096
 _TEMPORARY_STATUSES: Final = (407, 408, 425)
 """Statuses below 500 that say nothing about the message: the request may be repeated."""
 _SECONDS: Final = re.compile(r"[0-9]+(?:\.[0-9]+)?")
+_RANGE: Final = re.compile(r"([0-9]{1,18})-([0-9]{1,18})/([0-9]{1,18})")
 _READS_FIELDS: Final = re.compile(
     r"\breply\s*(?:\[|\.\s*\??\s*(?:(?:all|exists|exists_one|filter|map)\b|\w+\b(?!\s*\()))"
 )
 """An expression that reads fields of the reply, or goes through its items. A function such as `reply.contains("ok")`
 reads a text."""
-_REPLY_HEADERS: Final[tuple[str, ...]] = (
+REPLY_HEADERS: Final[tuple[str, ...]] = (
     "location",
     "etag",
     "content-encoding",
     "content-language",
+    "content-range",
     "content-disposition",
     "last-modified",
 )
@@ -91,6 +94,18 @@ def to_utf_8(response: Response) -> bytes:
         return ContentType.parse(response.headers.get("content-type", "")).to_utf_8(response.body)
     except DecodeError:
         return response.body
+
+
+def is_part(response: Response) -> bool:
+    """Whether a 206 has less than the whole, as far as its Content-Range tells."""
+    found = _RANGE.search(response.headers.get("content-range", ""))
+    return response.status == 206 and (found is None or int(found[1]) > 0 or int(found[2]) + 1 < int(found[3]))
+
+
+def without_part(response: Response) -> Response:
+    """Marks a 206 with a part of the bytes as incomplete. A part of a list is a whole document with its status."""
+    is_of_bytes = response.headers.get("content-range", "").lower().startswith("bytes")
+    return replace(response, is_complete=False) if is_of_bytes and is_part(response) else response
 
 
 def classify(status: int, auth_status: tuple[int, ...] = (401,)) -> OutcomeClass:
@@ -135,9 +150,8 @@ def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> Del
             return Unauthorized(reason, evidence=evidence)
         case "permanent" if 300 <= response.status < 400:
             location = response.headers.get("location", "nowhere")[:200]
-            return Rejected(
-                f"{reason} and points to {location}; redirects are not followed", evidence=evidence, code="D441"
-            )
+            hint = "redirects are not followed" + " without redirects = true" * (location != "nowhere")
+            return Rejected(f"{reason} and points to {location}; {hint}", evidence=evidence, code="D441")
         case "permanent" if response.status == 415:
             hint = 'it does not take this Content-Type; set headers = { Content-Type = "..." } in the target'
             return Rejected(f"{reason}: {hint}", evidence=evidence)
@@ -156,7 +170,7 @@ def to_receipt(response: Response) -> Receipt:
     if not response.is_complete:
         return Receipt(note=f"{response.status}, the answer was cut off")
     text = response.body[:MAX_EVIDENCE_BYTES].decode("utf-8", "replace")
-    headers = {name: response.headers[name] for name in _REPLY_HEADERS if name in response.headers}
+    headers = {name: response.headers[name] for name in REPLY_HEADERS if name in response.headers}
     declared = response.headers.get("content-type", "")
     media = media_type_of(response)
     body = response.body if media == declared else to_utf_8(response)

@@ -20,6 +20,7 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
     from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
     from esb_plugins.adapters.http.poller import HttpPoller
     from esb_plugins.adapters.http.session import open_session
+    from esb_plugins.adapters.http.source_client import SourceClient
 
     check_options(options)
     ca, cert, key = (
@@ -29,10 +30,12 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
     settings = ClientSettings(
         ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, close_notify=options.close_notify
     )
-    async with Client(settings) as client:
+    async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings))
-        yield HttpPoller(options, context, await open_session(client, options.cookies, context) or client)
+        own = await open_session(client, options.cookies, context) or client
+        reads_on = bool(options.next or options.page or options.state)
+        yield HttpPoller(options, context, SourceClient(options.poll, options, context, own, plain, reads_on=reads_on))
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
@@ -50,6 +53,7 @@ POLL: Final = Component(
     source_fields=lambda options: ["url", "index", "count"],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     calls=lambda options, context: [Remote.of_url(options.poll.partition(" ")[2]), *Remote.of_proxy(options.proxy)],
+    secret_options=("poll", "headers"),
     open=open_source,
     trusted=True,
     traits=lambda options: ["http"],

@@ -48,6 +48,9 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     close_notify: bool | None = None
     """Whether a response without a length is complete only when the server ends TLS properly. By default it
     also is when a second request gives the same bytes."""
+    redirects: bool = False
+    hosts: tuple[str, ...] = ()
+    """The other hosts to which a redirect may lead."""
 
 
 def check_options(options: HttpPoll) -> None:

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error
 from esb_plugins.adapters.http.page_numbers import page_numbers
@@ -25,7 +24,8 @@ from esb_plugins.adapters.http.paging import (
 )
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from esb_plugins.adapters.http.poll_state import kind_of, state_after, uses_item, went_back
-from esb_plugins.adapters.http.session import NtlmAuth, Session
+from esb_plugins.adapters.http.session import NtlmAuth
+from esb_plugins.adapters.http.source_client import SourceClient, fill_header
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
@@ -112,7 +112,7 @@ class HttpPoller:
     """Polls an API. A page is requested again until its last item is on disk; the source message ids of its items
     prevent duplicates."""
 
-    def __init__(self, options: HttpPoll, context: Context, client: Client | Session) -> None:
+    def __init__(self, options: HttpPoll, context: Context, client: SourceClient) -> None:
         self._options = options
         self._context = context
         self._client = client
@@ -230,7 +230,7 @@ class HttpPoller:
         """Sends the request for a page. Returns None if there is no page, or no changed one. Raises the DeliveryError
         of any other outcome."""
         headers = {"Accept": "application/json"}
-        headers |= {name: str(text.fill(scope, "header")) for name, text in self._headers.items()}
+        headers |= {name: fill_header(text, scope) for name, text in self._headers.items()}
         if conditional and self._progress.tagged == url and self._progress.tag:
             headers["If-None-Match"] = self._progress.tag
         auth = None if isinstance(self._context.auth, NtlmAuth) else self._context.auth
@@ -283,7 +283,7 @@ class HttpPoller:
         digests = digests_of(bodies)
         if self._numbers is None:
             try:
-                return Page(items, bodies, digests, self._next_url(url, scope))
+                return Page(items, bodies, digests, self._next_url(response.url or url, scope))
             except Rejected as problem:
                 return Page(items, bodies, digests, "", problem)
         is_new, next_url = self._numbers.next_page(url, digests, self._progress.last_page)

@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 
 import msgspec
 from aiohttp import web
-from esb_plugins.adapters.http.acknowledgement import acknowledge
+from esb_plugins.adapters.http.acknowledgement import OwnHeaders, acknowledge
 from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import Login, credentials_of
@@ -107,6 +107,7 @@ class RouteHandler:
     def __init__(self, options: HttpSource, context: Context, listener: Listener) -> None:
         self._options = options
         self._context = context
+        self._own_headers = OwnHeaders(context) or None
         self._form_turn = asyncio.Lock()
         self._listener = listener
         self.login = Login(context, options.scopes)
@@ -138,9 +139,12 @@ class RouteHandler:
                 raise Closing("the route is stopped")
             incoming = await self._incoming(request, parameters, more)
             is_whole = isinstance(incoming.body, bytes)
-            return self._build_response(
-                request, await (accept(incoming) if is_whole else _accept_stream(incoming, accept)), more
-            )
+            if self._own_headers is not None:
+                self._own_headers.fill(incoming)
+            accepted = await (accept(incoming) if is_whole else _accept_stream(incoming, accept))
+            if self._own_headers is not None:
+                self._own_headers.add(incoming, accepted, more)
+            return self._build_response(request, accepted, more)
         except RequestRefused as refused:
             response = refused.response()
         except Exception as error:

@@ -9,11 +9,23 @@ from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
-from esb_plugins.adapters.http.call_url import ROOT, check_chosen_host, check_host, check_path, split_call
+from esb_plugins.adapters.http.body_secrets import read_secrets, without_echo, write_secrets
+from esb_plugins.adapters.http.call_url import (
+    ROOT,
+    check_chosen_host,
+    check_host,
+    check_path,
+    fixed_part,
+    has_values,
+    split_call,
+    with_secrets,
+)
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify, delivery_error
+from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify, delivery_error, without_part
+from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter
 from esb_plugins.adapters.http.peers import target_peer
+from esb_plugins.adapters.http.redirects import Body, Call, Redirects, with_redirects, without_repeat
 from esb_plugins.adapters.http.session import NtlmAuth, Session, open_session
 from esb_plugins.adapters.http.target_options import BODILESS, REPEATABLE, HttpTarget, calls, check_options
 from esb_plugins.adapters.http.upload import as_form, type_of_body
@@ -28,6 +40,7 @@ from esb import (
     Receipt,
     Remote,
     Sample,
+    SentSecrets,
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
@@ -47,7 +60,13 @@ class HttpCaller:
         client: Client,
         classifier: OutcomeClassifier,
         session: Session | None = None,
+        redirects: Redirects | None = None,
     ) -> None:
+        self._redirects = redirects
+        self._passing = header_filter(options.pass_headers, context)
+        fields = () if options.upload is None else options.upload.fields.values()
+        self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
+        """Whether a redirect must not take the body to another server."""
         self._options = options
         self._context = context
         self._client = client
@@ -67,12 +86,17 @@ class HttpCaller:
         """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
         response = await self.call(delivery)
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
-        return self._classifier.check_response(response, self._auth, repeats_key=repeats_key)
+        if not response.redirects:
+            return self._classifier.check_response(response, self._auth, repeats_key=repeats_key)
+        with without_repeat(response.redirects, response.is_result, is_verdict=response.status < 300):
+            return with_redirects(
+                self._classifier.check_response(response, self._auth, repeats_key=repeats_key), response
+            )
 
     async def call(self, delivery: Delivery) -> Response:
         """Sends the request, and returns its response whatever the status is. Raises DeliveryError if there is none."""
         method, url = split_call(delivery.values.get("http", self._options.http))
-        if self._options.hosts:
+        if self._options.hosts and (self._has_host_from_message or self._redirects is None):
             check_host(url, self._options.hosts)
             if self._has_host_from_message:
                 check_chosen_host(url)
@@ -81,32 +105,75 @@ class HttpCaller:
         attributes: dict[str, str] = {}
         if self._options.cloudevents:
             delivery, attributes = to_binary(delivery, await delivery.body(), HTTP)
-        headers = self._headers(delivery, method) | attributes
+        headers, exchange = self._headers(delivery, method) | attributes, delivery.exchange
         seconds = self._seconds
-        auth = self._auth
         logins: tuple[str, ...] = ()
-        if auth is not None:
-            logins, took = await self._log_in(auth, headers)
+        if self._auth is not None:
+            logins, took = await self._log_in(self._auth, headers)
             seconds -= took
-        body: bytes | AsyncIterator[bytes] = b""
-        size = 0
-        if self._options.upload is not None:
-            body, size, headers["Content-Type"] = await as_form(self._options.upload, delivery)
-        elif method not in BODILESS:
-            size = delivery.size
-            body = delivery.chunks() if size > MAX_INLINE_BYTES else await delivery.body()
-            if size and not delivery.media_type and "content-type" not in self._configured_names:
-                begin, body = await peek(body)
-                media = type_of_body(begin)
-                headers |= {"Content-Type": media} if media else {}
-        delivery.exchange.request(f"{method} {url}", headers, logins=logins, has_body=method not in BODILESS)
+        has_body = method not in BODILESS
+        body, size = await self._body(delivery, headers) if has_body else (b"", 0)
+        remark = self._pass_on(delivery, headers) if self._passing else None
+        exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
+        deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
+        if self._redirects is not None and self._redirects.applies_to(response):
+            call = Call(
+                method=method, url=url, headers=headers, deadline=deadline, limit=self._limit, logins=logins,
+                body=partial(self._body, delivery, dict(headers)) if has_body else None,
+                secrets=exchange.sent_secrets(), has_secret_body=self.has_secret_body,
+            )  # fmt: skip
+            response = await _follow(self._redirects, call, response, delivery)
+        if response.status == 206 and "range" not in map(str.lower, headers):
+            response = without_part(response)
+        return self._received(response, delivery)
+
+    async def _body(self, delivery: Delivery, headers: dict[str, str]) -> tuple[Body, int]:
+        """The body and its size. `headers` gets its type."""
+        options = self._options
+        if options.upload is not None:
+            form, size, headers["Content-Type"] = await as_form(options.upload, delivery)
+            return form, size
+        size = delivery.size
+        body = delivery.chunks() if size > MAX_INLINE_BYTES and not options.secrets else await delivery.body()
+        if size and not delivery.media_type and "content-type" not in self._configured_names:
+            begin, body = await peek(body)
+            if media := type_of_body(begin):
+                headers["Content-Type"] = media
+        if "content-encoding" in delivery.headers and "content-encoding" not in self._configured_names:
+            begin, body = await peek(body)
+            self._declare_coding(coding_of(delivery.headers["content-encoding"], begin), headers)
+        if options.secrets and isinstance(body, bytes):
+            name = self._configured_names.get("content-type", "Content-Type")
+            values = read_secrets(options.secrets, self._context, delivery.exchange.sent_secrets())
+            write = partial(write_secrets, body, headers.get(name, ""), values)
+            written, headers[name] = await self._context.thread(write) if size > MAX_INLINE_BYTES else write()
+            return written, len(written)
+        return body, size
+
+    def _declare_coding(self, coding: str, headers: dict[str, str]) -> None:
+        """A body that has come packed, as from Kafka, cannot be read without this header."""
+        if coding and (self._passing or self._context.config_format.applies("packed_request")):
+            headers["Content-Encoding"] = coding
+        elif coding:
+            self._context.config_format.note("packed_request", self._context.name)
+
+    def _pass_on(self, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
+        """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
+        hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
+        passed = self._passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
+        headers |= passed.texts
+        return passed.remark
+
+    def _received(self, response: Response, delivery: Delivery) -> Response:
+        """Records the response, and returns it without the secrets of its request."""
+        exchange = delivery.exchange
         if self._session is not None:  # a response may repeat the id of its session
             cookies = {f"Cookie {number}": value for number, value in enumerate(self._session.cookie_values())}
-            delivery.exchange.request(
-                f"{method} {url}", headers | cookies, logins=(*logins, *cookies), has_body=method not in BODILESS
-            )
-        delivery.exchange.response(response.status, response.body)
+            exchange.headers, exchange.logins = {**exchange.headers, **cookies}, (*exchange.logins, *cookies)
+        if exchange.secrets is not None:
+            response = without_echo(response, exchange.secrets)
+        exchange.response(response.status, response.body)
         if response.is_unconfirmed and response.body and not self._has_warned:
             self._has_warned = True
             self._context.logger("http").warning(
@@ -162,11 +229,14 @@ class HttpCaller:
         root = ROOT.match(url)
         if root is None or "{" in root[0]:
             return False, await self.check_connection()
-        if "{" in url:
-            fixed = url.partition("{")[0]
-            url = fixed[: max(map(fixed.rfind, "?&" if "?" in fixed else "/")) + 1].rstrip("?&")
+        sent, context = SentSecrets(), self._context
+        url = with_secrets(fixed_part(url), "url", context, sent)
         method = "OPTIONS" if own_method in ("GET", "HEAD") else "HEAD"  # a server runs its GET for a HEAD
-        headers = {name: str(text) for name, text in self._options.headers.items() if "{" not in text}
+        headers = {
+            name: with_secrets(text, "header", context, sent)
+            for name, text in self._options.headers.items()
+            if not has_values(text)
+        }
         if (auth := self._auth) is not None:
             await self._log_in(auth, headers)
         response = await self._send(method, url, headers, seconds=min(self._seconds, PING_TIMEOUT_S))
@@ -174,10 +244,19 @@ class HttpCaller:
         if outcome not in ("delivered", "permanent") and response.status != 501:
             if outcome == "auth" and auth is not None:
                 auth.invalidate_token()
-            raise delivery_error(response, outcome, self._context.clock.now())
+            raise delivery_error(without_echo(response, sent), outcome, self._context.clock.now())
         summary = f"{root[0]} takes connections, and answered {response.status} to {method}"
         is_proof = outcome == "delivered" and method == "HEAD"
         return is_proof, summary if is_proof else f"{summary}, which does not test the login"
+
+
+async def _follow(redirects: Redirects, call: Call, response: Response, delivery: Delivery) -> Response:
+    """Follows redirects, and names them in the record of the attempt, also when it fails."""
+    steps: list[str] = []
+    try:
+        return await redirects.follow(call, response, steps)
+    finally:
+        delivery.exchange.headers = {**delivery.exchange.headers, "(redirects)": ", ".join(steps)}
 
 
 @asynccontextmanager
@@ -191,10 +270,12 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
         ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, connect=float(options.connect),
         close_notify=options.close_notify,
     )  # fmt: skip
-    async with Client(settings) as client:
+    async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings, seconds=min(10.0, context.timeout / 2)))
-        yield HttpCaller(options, context, client, classifier, await open_session(client, options.cookies, context))
+        session = await open_session(client, options.cookies, context)
+        redirects = Redirects(session or client, plain, options.hosts, options.classes) if options.redirects else None
+        yield HttpCaller(options, context, client, classifier, session, redirects)
 
 
 async def probe(options: HttpTarget, context: Context) -> str:
@@ -217,6 +298,7 @@ TARGET: Final = Component(
     main="http",
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     calls=calls,
+    secret_options=("http", "headers", "upload.fields"),
     open=open_target,
     traits=lambda options: ["http"],
     trusted=True,

@@ -6,7 +6,9 @@ import re
 from typing import Final, Literal
 
 from esb_plugins.adapters.http.address import parse_origin
-from esb_plugins.adapters.http.call_url import ROOT
+from esb_plugins.adapters.http.body_secrets import check_fields
+from esb_plugins.adapters.http.call_url import ROOT, check_secret_place
+from esb_plugins.adapters.http.options import HEADER_NAME
 from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.upload import Upload
 from msgspec import Struct
@@ -38,7 +40,8 @@ _METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
 class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     """`http` is method and URL; values in it are percent-encoded. `ok` decides from `status` and `reply` whether the
     delivery was accepted, and `later` whether it is tried again. `classes` and `auth_status` give a status its meaning.
-    `hosts` lists the allowed hosts of a URL whose host comes from the message. `cookies` is true, or names a jar."""
+    `hosts` lists the allowed hosts of a URL whose host comes from the message. `cookies` is true, or names a jar.
+    `secrets` has the secrets for the body, by the paths of their fields."""
 
     http: UrlTemplate
     headers: dict[str, HeaderTemplate] = {}
@@ -58,6 +61,9 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     cookies: bool | str = False
     close_notify: bool | None = None
     cloudevents: Literal["binary"] | None = None
+    redirects: bool = False
+    secrets: dict[str, Secret] = {}
+    pass_headers: list[str] = []
 
 
 def calls(options: HttpTarget, context: Context) -> list[Remote]:
@@ -73,6 +79,7 @@ def check_options(options: HttpTarget) -> None:
     root = ROOT.match(url)
     if root is None:
         raise OptionError("http", "the URL begins with http:// or https://", f'write "{match[1]} https://..."')
+    check_secret_place(url, "http")
     if "{" in root[0] and not options.hosts:
         raise OptionError(
             "http", "the host comes from the message", 'list the allowed hosts: hosts = ["*.example.org"]'
@@ -83,12 +90,9 @@ def check_options(options: HttpTarget) -> None:
         except ValueError as error:
             raise OptionError("http", str(error)) from error
     for name in options.headers:
-        if name.lower() in _RESERVED_HEADERS or not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name):
+        if name.lower() in _RESERVED_HEADERS or not HEADER_NAME.fullmatch(name):
             raise OptionError("headers", f'"{name}" is not a header that a target may set')
-    if options.upload is not None and (match[1] in BODILESS or "content-type" in map(str.lower, options.headers)):
-        raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
-    if options.cloudevents and (options.upload is not None or match[1] in BODILESS):
-        raise OptionError("cloudevents", "an event needs a method with a body, and cannot be an upload")
+    _check_body(options, has_body=match[1] not in BODILESS)
     for status in options.classes:
         if not re.fullmatch(r"[1-5][0-9][0-9]", status):
             raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')
@@ -99,3 +103,14 @@ def check_options(options: HttpTarget) -> None:
             raise OptionError("proxy", str(error), 'write "http://proxy:3128"') from error
     if (options.cert is None) != (options.key is None):
         raise OptionError("cert", "cert and key go together")
+
+
+def _check_body(options: HttpTarget, *, has_body: bool) -> None:
+    if options.upload is not None and (not has_body or "content-type" in map(str.lower, options.headers)):
+        raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
+    if options.cloudevents and (options.upload is not None or not has_body):
+        raise OptionError("cloudevents", "an event needs a method with a body, and cannot be an upload")
+    if options.secrets and (options.upload is not None or not has_body):
+        hint = "write {secret:NAME} in the URL, in headers or in the fields of an upload"
+        raise OptionError("secrets", "secrets needs a method with a body, and no upload", hint)
+    check_fields(options.secrets)

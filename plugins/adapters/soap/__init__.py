@@ -15,7 +15,7 @@ from esb_plugins.adapters.soap.route import SoapRoute
 from esb_plugins.adapters.soap.source import answer_closed, open_source, remove_route
 from esb_plugins.adapters.soap.target import open_target, prepare
 
-from esb import Component, Context, Reach, Remote, Sample, hook
+from esb import Component, Context, Reach, Remote, Sample, Trait, hook
 
 
 async def probe(options: SoapTarget, context: Context) -> str:
@@ -45,6 +45,10 @@ def _calls(options: SoapTarget, context: Context) -> list[Remote]:
     return [server, *Remote.of_proxy(options.proxy)]
 
 
+def _guards(options: SoapSource) -> list[Trait]:
+    return ["guarded"] if options.users or options.trust else []
+
+
 def _reach(options: SoapSource | SoapTarget) -> Reach:
     signing = () if options.sign is None else (options.sign.cert, options.sign.key)
     responses = options.responses if isinstance(options, SoapSource) else ()
@@ -62,7 +66,7 @@ SOURCE: Final = Component(
     locations=lambda options: (),  # one WSDL serves both sides of a proxy
     open=open_source,
     trusted=True,
-    traits=lambda options: ["callers", "guarded"] if options.users or options.trust else ["callers"],
+    traits=lambda options: ["callers", "reply headers", *_guards(options)],
     check=check_source,
     check_files=SoapRoute,
     exclusive_names=exclusive_names,
@@ -94,6 +98,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     reach=_reach,
     locations=lambda options: (),  # one WSDL serves both sides of a proxy
     calls=_calls,
+    secret_options=("url", "headers"),
     open=open_target,
     trusted=True,
     traits=lambda options: ["http"],

@@ -11,6 +11,7 @@ from aiohttp import web
 from esb_plugins.adapters.http.body import BodyLimits, read_whole_body
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import credentials_of
+from esb_plugins.adapters.http.outcome import REPLY_HEADERS
 from esb_plugins.adapters.http.problems import RETRY_AFTER_S, TITLES, RequestRefused, build_response
 from esb_plugins.adapters.http.request import check_transfer_coding, idempotency_key, lowercase_headers
 from esb_plugins.adapters.http.route_handler import connection_of, send_continue, stored_headers
@@ -34,6 +35,7 @@ from msgspec.structs import replace
 
 from esb import (
     Accept,
+    Accepted,
     Busy,
     Closing,
     Credentials,
@@ -122,12 +124,23 @@ class Endpoint:
         accept = self.routes.get(route)
         if accept is None:
             raise Closing("the route is stopped")
+        if route.own_headers:
+            route.own_headers.fill(incoming)
         accepted = await accept(replace(incoming, on_headers=more.update))
+        more.update(headers_of_step(accepted))
+        if route.own_headers:
+            route.own_headers.add(incoming, accepted, more)
         size = 0 if accepted.reply is None else len(accepted.reply.body)
         status, body, media_type = await compute(
             route.context, size, route.responder.answer, operation, accepted, envelope
         )
         return build_response(status, body, media_type, more)
+
+
+def headers_of_step(accepted: Accepted) -> dict[str, str]:
+    """The headers of a reply, without header blocks and those about the bytes of a target's response."""
+    given = {} if accepted.reply is None else accepted.reply.headers
+    return {name: text for name, text in given.items() if ":" not in name and name not in REPLY_HEADERS}
 
 
 async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials) -> SoapRoute:

@@ -9,6 +9,8 @@ from typing import Final, Literal
 from urllib.parse import quote
 
 from esb_plugins.adapters.http.address import split_url
+from esb_plugins.adapters.http.body_secrets import check_fields
+from esb_plugins.adapters.http.call_url import check_secret_place, has_values
 from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.router import Pattern, parse_pattern
 from esb_plugins.adapters.http.target_options import HttpTarget
@@ -76,8 +78,9 @@ class SoapOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`url` replaces the address in the WSDL. `faults` gives a fault its meaning, by the name of its detail or its
     code. `addressing` is as the WSDL says, unless it is given. `blocks` are header blocks for each request, and
-    `secrets` fills their elements and attributes by name. `pass_blocks` names the blocks that are passed on in both
-    directions. With `envelope` the reply is an envelope with the header blocks of the response."""
+    `secrets` fills their elements and attributes by name, and with `body.` those of the request by their path.
+    `pass_blocks` names the blocks that are passed on in both directions.
+    With `envelope` the reply is an envelope with the header blocks of the response."""
 
     operation: str
     addressing: bool | None = None
@@ -98,6 +101,13 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
     secrets: dict[str, Secret] = {}
     pass_blocks: tuple[str, ...] | None = None
     envelope: bool = False
+    redirects: bool = False
+    hosts: tuple[str, ...] = ()
+    pass_headers: list[str] = []
+
+    @property
+    def body_secrets(self) -> dict[str, Secret]:
+        return {name: reference for name, reference in self.secrets.items() if name.startswith("body.")}
 
     def http_options(self, url: str, headers: dict[str, HeaderTemplate]) -> HttpTarget:
         """The options of the HTTP target that carries the envelopes, with more headers."""
@@ -114,6 +124,9 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
             max_reply=self.max_reply,
             classes=self.classes,
             cookies=self.cookies,
+            redirects=self.redirects,
+            hosts=self.hosts,
+            pass_headers=self.pass_headers,
         )
 
 
@@ -141,11 +154,12 @@ class SoapSource(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
 
 def check_url(url: str) -> None:
     """Raises OptionError for an address that cannot be called."""
+    check_secret_place(url, "url")
     try:
         split_url(url)
     except ValueError as error:
         raise OptionError("url", f"the address of the service: {error}", 'write url = "https://..."') from error
-    if "{" in url:
+    if has_values(url):
         raise OptionError("url", "the address of the service cannot have values of the message")
 
 
@@ -167,9 +181,10 @@ def check_target(options: SoapTarget) -> None:
         if name.lower() in _OWN_HEADERS:
             raise OptionError("headers", f'"{name}" is made from the WSDL', "remove it")
     blocks = _sample_blocks(options)
+    check_fields(options.body_secrets)
     for name in options.secrets:
-        if not any(secret_places(block, name) for block in blocks):
-            hint = f"write blocks = ['<Login xmlns=\"...\"><{name.lstrip('@')}/></Login>']"
+        if name not in options.body_secrets and not any(secret_places(block, name) for block in blocks):
+            hint = f"write blocks = ['<Login xmlns=\"...\"><{name.lstrip('@')}/></Login>'], or a path: body.Order.Key"
             raise OptionError("secrets", f'no block of the option blocks has "{name}"', hint)
     check_http_options(options.http_options(options.url or "http://localhost", {}))
 

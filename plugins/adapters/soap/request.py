@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 from urllib.parse import quote
 
+from esb_plugins.adapters.http.body_secrets import read_secrets, write_secrets
 from esb_plugins.adapters.soap.attachments import without_attachments
 from esb_plugins.adapters.soap.blocks import is_named, read_carried, write_block
 from esb_plugins.adapters.soap.envelope import (
@@ -28,7 +29,7 @@ from esb_plugins.adapters.soap.wire import Wire, parse_xml
 from esb_plugins.formats.xml.parser import Element
 from msgspec import Struct
 
-from esb import Context, DecodeError, Delivery, EsbError, HeaderTemplate, Invalid, Rejected, Unauthorized
+from esb import ContentType, Context, DecodeError, Delivery, EsbError, HeaderTemplate, Invalid, Rejected, Unauthorized
 
 MESSAGE_ID: Final = "messageid"
 """The `id_header` that stands for the MessageID of WS-Addressing, and not for a header of HTTP."""
@@ -67,11 +68,16 @@ class RequestWriter:
     def http_headers(self) -> dict[str, HeaderTemplate]:
         return {"SOAPAction": HeaderTemplate(f'"{self._action}"')} if self._operation.version is SOAP_1_1 else {}
 
-    def write(self, body: bytes, delivery: Delivery) -> Request:
-        """Raises Rejected for a body that does not fit the WSDL, and Unauthorized when a secret cannot be read."""
-        operation = self._operation
+    def write(self, body: bytes, delivery: Delivery, url: str = "") -> Request:
+        """`url` is the address with its secrets. Raises Rejected for a body that does not fit the WSDL, and
+        Unauthorized when a secret cannot be read."""
+        operation, media_type = self._operation, delivery.media_type
+        if fields := self._options.body_secrets:
+            values = read_secrets(fields, self._context, delivery.exchange.sent_secrets())
+            charset = ContentType.parse(media_type).charset
+            body, media_type = write_secrets(body, f"text/xml; charset={charset}" if charset else "text/xml", values)
         try:
-            payload, given = self._read_body(body, delivery.media_type)
+            payload, given = self._read_body(body, media_type)
             payload, attachments = without_attachments(payload)
             payload = self._bodies.checked_in_order(payload, operation.request)
             blocks, left = self._blocks(given, delivery)
@@ -79,7 +85,7 @@ class RequestWriter:
             security, replaced = merge_security(self._security(), secured, signs=self._options.sign is not None)
             written = [write_block(block, operation.version) for block in blocks if block not in secured]
             if self.is_addressed:
-                written += addressing_blocks(Action=self._action, MessageID=message_id(delivery.id), To=self.url)
+                written += addressing_blocks(Action=self._action, MessageID=message_id(delivery.id), To=url or self.url)
             content = self._bodies.write(payload, operation.request, operation.version)
             packed = self.wire.pack(
                 operation.version, content, written, security=security, action=self._action, attachments=attachments

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from esb_plugins.adapters.http.acknowledgement import OwnHeaders
 from esb_plugins.adapters.http.login import Login
 from esb_plugins.adapters.soap.attachments import with_attachments
 from esb_plugins.adapters.soap.blocks import (
@@ -48,6 +49,7 @@ class SoapRoute:
         self.options = options
         self.context = context
         self.login = Login(context, options.scopes)
+        self.own_headers = OwnHeaders(context)
         self.service = read_service(options, context)
         self.wire = Wire(options, context)
         self._tokens = TokenChecker(self._password_of, float(options.tolerance))

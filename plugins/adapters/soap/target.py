@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Final
 
+from esb_plugins.adapters.http.call_url import with_secrets
+from esb_plugins.adapters.http.redirects import with_redirects, without_repeat
 from esb_plugins.adapters.http.target import HttpCaller
 from esb_plugins.adapters.http.target import open_target as open_http_target
 from esb_plugins.adapters.soap.options import SoapTarget, check_target
@@ -21,8 +23,12 @@ MAX_WARNINGS: Final = 100
 
 
 class SoapCaller:
-    def __init__(self, writer: RequestWriter, reader: ResponseReader, http: HttpCaller, context: Context) -> None:
+    def __init__(
+        self, options: SoapTarget, writer: RequestWriter, reader: ResponseReader, http: HttpCaller, context: Context
+    ) -> None:
         self.http = http
+        http.has_secret_body = bool(options.secrets or options.login)
+        self._has_secret_url = "secret:" in (options.url or "")
         self._writer = writer
         self._reader = reader
         self._context = context
@@ -31,17 +37,22 @@ class SoapCaller:
     async def deliver(self, delivery: Delivery) -> Receipt:
         context = self._context
         with delivery.exchange.before_sending():
-            body = await delivery.body()
-            request = await compute(context, len(body), self._writer.write, body, delivery)
+            body, url = await delivery.body(), self._writer.url
+            if self._has_secret_url:
+                url = with_secrets(url, "url", context, delivery.exchange.sent_secrets())
+                delivery = replace(delivery, values={**delivery.values, "http": f"POST {url}"})
+            request = await compute(context, len(body), self._writer.write, body, delivery, url)
         remark = self._report_left(request.left) if request.left else ""
         sent = replace(delivery, content=request.body, size=len(request.body), media_type=request.media_type)
         response = await self.http.call(sent)
         try:
-            receipt = await compute(context, len(response.body), self._reader.receipt, response, delivery.id)
+            with without_repeat(response.redirects, response.is_result, is_verdict=response.status in (200, 500)):
+                receipt = await compute(context, len(response.body), self._reader.receipt, response, delivery.id)
         except Unauthorized:
             if context.auth is not None:
                 context.auth.invalidate_token()
             raise
+        receipt = with_redirects(receipt, response) if response.redirects else receipt
         return replace(receipt, note=f"({remark}) {receipt.note}"[:1000]) if remark else receipt
 
     def _report_left(self, names: Sequence[str]) -> str:
@@ -67,4 +78,4 @@ async def open_target(options: SoapTarget, context: Context) -> AsyncIterator[So
     reader = ResponseReader(options, context, service, writer)
     http_context = replace(context, id_header=None) if writer.has_id_as_message_id else context
     async with open_http_target(options.http_options(writer.url, writer.http_headers), http_context) as http:
-        yield SoapCaller(writer, reader, http, context)
+        yield SoapCaller(options, writer, reader, http, context)

@@ -1,0 +1,52 @@
+"""Values that are a whole part of an address: a segment of a URL's path, a word of a routing key. Without such a value
+the address is that of something else, such as the list of all orders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import groupby
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.errors import ExpressionError
+from esb.expressions.program import Program, TemplateProgram
+from esb.message.config_format import ConfigFormat
+
+ADDRESS_OPTIONS: Final = {"queue": True, "topic": True, "routing_key": False, "subtopic": False}
+"""The options of targets that are addresses, and whether an empty part is refused in format 1 too. A receiver may have
+subscribed to a key with a wildcard in that place."""
+
+
+class AddressPart(Struct, frozen=True):
+    """The placeholders that make up one part, mostly one. Without `is_certain` format 1 lets it be empty."""
+
+    programs: tuple[Program, ...]
+    place: str
+    is_certain: bool
+
+    def check(self, scope: Mapping[str, Any], format: ConfigFormat) -> None:
+        """Raises ExpressionError when the part is empty or blank."""
+        if any(program.text_value(scope).strip() for program in self.programs):
+            return
+        text = self.programs[0].text
+        if self.is_certain or format.applies("empty_address_part"):
+            reason = f"{{{text:.60}}} is empty: it cannot be used in {self.place}"
+            raise ExpressionError(reason, code="M262", text=text, place=text[:80])
+        format.note("empty_address_part", text)
+
+
+def address_parts(option: str, template: TemplateProgram, quote: str | None) -> Iterator[AddressPart]:
+    """The parts in a template of an option: placeholders with no letter or digit beside them, before any query."""
+    is_url = quote == "url"
+    if not is_url and (quote is not None or option not in ADDRESS_OPTIONS):
+        return
+    runs = [tuple(run) for _, run in groupby(template.segments, lambda segment: isinstance(segment, str))]
+    texts = [run[0] if isinstance(run[0], str) else "" for run in runs]
+    for run, before, after in zip(runs, ["", *texts], [*texts[1:], ""], strict=False):
+        if is_url and ("?" in before or "#" in before):
+            return
+        programs = tuple(segment for segment in run if isinstance(segment, Program))
+        if programs and not before[-1:].isalnum() and not after[:1].isalnum():
+            is_certain = before.endswith("/") if is_url else ADDRESS_OPTIONS[option]
+            yield AddressPart(programs, "the host or path of a URL" if is_url else option, is_certain)

@@ -1,0 +1,123 @@
+"""The option `secrets`: writes secrets into fields of a body in JSON or XML, or of a form, when it is sent. The
+configuration names the fields, so no message decides where a secret stands."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+from urllib.parse import parse_qsl, urlencode
+
+import msgspec
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.formats.form.writer import URLENCODED
+from msgspec.structs import replace
+
+from esb import (
+    ContentType,
+    Context,
+    DecodeError,
+    EsbError,
+    OptionError,
+    Rejected,
+    Secret,
+    SentSecrets,
+    Unauthorized,
+)
+
+_PATH: Final = re.compile(r"[^.]+(?:\.[^.]+)*")
+_JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw] | None)
+_JSON_LIST: Final = msgspec.json.Decoder(list[msgspec.Raw])
+
+
+def check_fields(fields: Mapping[str, Secret]) -> None:
+    for name in fields:
+        if not _PATH.fullmatch(name):
+            raise OptionError("secrets", f'"{name}" is not the path of a field', 'write "login.password"')
+
+
+def read_secrets(fields: Mapping[str, Secret], context: Context, sent: SentSecrets) -> dict[str, str]:
+    """The values by the paths of their fields, which may begin with `body.`. Raises Unauthorized."""
+    try:
+        values = {name.removeprefix("body."): context.secret(reference) for name, reference in fields.items()}
+    except EsbError as error:
+        raise Unauthorized(str(error), code="D432") from error
+    for value in values.values():
+        sent.add(value)
+    return values
+
+
+def write_secrets(body: bytes, media_type: str, values: Mapping[str, str]) -> tuple[bytes, str]:
+    """The body with these fields, and its media type. A field that it has is replaced. Raises Rejected."""
+    media = ContentType.parse(media_type)
+    try:
+        if media.name == URLENCODED:
+            return _write_form(body, values, media.charset or "utf-8"), media_type
+        if media.format not in ("json", "xml"):
+            raise ValueError(f"its type is {media.name or 'not known'}, and not JSON, XML or {URLENCODED}")
+        body = media.to_utf_8(body)
+        if media.format == "xml":
+            body = _write_xml(body, values)
+        else:
+            body = body.removeprefix(b"\xef\xbb\xbf").strip() or b"{}"
+            for path, value in values.items():
+                body = _write_json(body, path.split("."), value)
+    except UnicodeError:  # its text has a letter of the secret
+        raise Rejected("the secrets cannot be written in the charset of the body", code="D532") from None
+    except (ValueError, DecodeError, msgspec.DecodeError, RecursionError) as error:
+        raise Rejected(f"the secrets cannot be written into the body: {error}", code="D532") from error
+    return body, f"{media.without_charset}; charset=utf-8" if media.charset else media_type
+
+
+def _write_form(body: bytes, values: Mapping[str, str], charset: str) -> bytes:
+    others = [
+        pair
+        for pair in body.split(b"&")
+        if pair and not any(name in values for name, _ in parse_qsl(pair.decode("latin-1"), keep_blank_values=True))
+    ]
+    return b"&".join([*others, urlencode(values, encoding=charset).encode()])
+
+
+def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
+    """All other values stay as they are written. A number in the path is the index of an item."""
+    if not path:
+        return msgspec.json.encode(value)
+    if text.startswith(b"[") and path[0].isdecimal():
+        items, at = _JSON_LIST.decode(text), int(path[0])
+        if at >= len(items):
+            raise ValueError(f"a list has no item {at}")
+        items[at] = msgspec.Raw(_write_json(bytes(items[at]), path[1:], value))
+        return msgspec.json.encode(items)
+    fields = _JSON_OBJECT.decode(text) or {}
+    fields[path[0]] = msgspec.Raw(_write_json(bytes(fields.get(path[0], b"{}")), path[1:], value))
+    return msgspec.json.encode(fields)
+
+
+def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
+    """Names count without their prefix. An element that is missing is added at the end of its parent."""
+    from esb_plugins.formats.xml.parser import Parser
+    from lxml import etree
+
+    root = Parser().parse_whole(body)
+    for path, value in values.items():
+        first, *names = (name.rpartition(":")[2] for name in path.split("."))
+        if first != etree.QName(root).localname or not names:
+            raise ValueError(f'"{path}" is no field within its root "{etree.QName(root).localname:.60}"')
+        element, attribute = root, names.pop()[1:] if names[-1].startswith("@") else ""
+        for name in names:
+            if (child := element.find(f"{{*}}{name}")) is None:
+                child = etree.SubElement(element, etree.QName(etree.QName(element).namespace, name))
+            element = child
+        if attribute:
+            element.set(attribute, value)
+        elif len(element):
+            raise ValueError(f'"{path}" has elements within it')
+        else:
+            element.text = value
+    return bytes(etree.tostring(root.getroottree(), encoding="UTF-8", xml_declaration=body.startswith(b"<?xml")))
+
+
+def without_echo(response: Response, sent: SentSecrets) -> Response:
+    """The response with `***` where it repeats a secret of its request, as in the address of a result."""
+    headers = {name: sent.hide_in_content(text.encode()).decode() for name, text in response.headers.items()}
+    return replace(response, headers=headers, body=sent.hide_in_content(response.body))

@@ -1,0 +1,153 @@
+"""The option `redirects`: follows a redirect on the same host, or to one of `hosts`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from string import punctuation
+from typing import Final
+from urllib.parse import quote, urljoin
+
+from esb_plugins.adapters.http.address import Origin, split_url
+from esb_plugins.adapters.http.call_url import check_chosen_host, is_listed
+from esb_plugins.adapters.http.client import Client
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.session import Session
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb import DeliveryError, MaybeSent, Receipt, Rejected, SentSecrets, is_login_header, one_line
+
+MAX_REDIRECTS: Final = 10
+REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
+_TO_RESULT: Final = (302, 303)
+"""The server has done the work, and names its result. The other statuses ask for the same request at another address:
+a GET after 301, which browsers send, would lose the message."""
+_READING: Final = ("GET", "HEAD")
+
+Body = bytes | AsyncIterator[bytes]
+
+
+class Call(Struct, frozen=True, kw_only=True):
+    """A request that may go to another address. `body` makes its body anew; None without one. `logins` are the names of
+    headers with a login, and `deadline` is a time of the event loop."""
+
+    method: str
+    url: str
+    headers: Mapping[str, str]
+    body: Callable[[], Awaitable[tuple[Body, int]]] | None
+    deadline: float
+    limit: int
+    secrets: SentSecrets
+    logins: Collection[str] = ()
+    has_secret_body: bool = False
+    has_left: bool = False
+    """Whether it has been redirected to another origin, which then gets nothing that identifies us."""
+
+
+def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
+    """The request that a redirect asks for. Raises ValueError with the reason for not sending it."""
+    url = _resolve(call.url, response.headers["location"])
+    (origin, path), (new, new_path) = split_url(call.url), split_url(url)
+    if origin.scheme == "https" and new.scheme == "http":
+        raise ValueError("it leads from https to http")
+    if new.host != origin.host and not is_listed(new.host, hosts):
+        raise ValueError("its host is not in `hosts`")
+    if response.status in _TO_RESULT and call.method not in _READING:
+        if response.status == 302 and new_path == path and not _is_same(origin, new):
+            raise ValueError(f"the address seems to have moved, and a GET would lose the {call.method}")
+        headers = {name: text for name, text in call.headers.items() if not _is_about_body(name.lower())}
+        call = replace(call, method="GET", headers=headers, body=None, has_secret_body=False)
+    if _is_same(origin, new) or (new.host, origin.port, new.port, new.scheme) == (origin.host, 80, 443, "https"):
+        return replace(call, url=url)
+    if call.has_secret_body or call.secrets.are_in(url):
+        raise ValueError("another server would get a secret")
+    headers = {
+        name: text
+        for name, text in call.headers.items()
+        if not (name in call.logins or is_login_header(name) or call.secrets.are_in(text))
+    }
+    return replace(call, url=url, headers=headers, has_left=True)
+
+
+def _resolve(base: str, location: str) -> str:
+    """Servers send blanks and UTF-8 in a Location as they are."""
+    return urljoin(base, quote(location.strip().encode("latin-1"), safe=punctuation)).partition("#")[0]
+
+
+def _is_same(one: Origin, other: Origin) -> bool:
+    return (one.scheme, one.host, one.port) == (other.scheme, other.host, other.port)
+
+
+def _is_about_body(name: str) -> bool:
+    """The GET of a result has no body, and is no repeat of the request."""
+    return name.startswith(("content-", "ce-", "if-")) or name.endswith(("idempotency-key", "soapaction", "digest"))
+
+
+def _describe(call: Call, response: Response) -> str:
+    """A redirect for people. Its query is left out, since that of a download is often a key."""
+    address = call.secrets.hide(response.headers["location"]).partition("?")[0]
+    return f"{response.status} to {one_line(address, 200)}"
+
+
+class Redirects:
+    """Follows redirects. `own` sends with the cookies and the client certificate, `plain` without them. A status in
+    `classified` has a meaning for the target, and is not followed."""
+
+    def __init__(
+        self, own: Client | Session, plain: Client, hosts: Collection[str], classified: Collection[str] = ()
+    ) -> None:
+        self._own = own
+        self._plain = plain
+        self._hosts = hosts
+        self._statuses = REDIRECT_STATUSES - set(map(int, classified))
+
+    def applies_to(self, response: Response) -> bool:
+        return response.status in self._statuses and bool(response.headers.get("location", "").strip())
+
+    async def follow(self, call: Call, response: Response, steps: list[str]) -> Response:
+        """Returns the last response. `steps` gets a description of each redirect. Raises DeliveryError."""
+        hosts, seen, is_result = (*self._hosts, split_url(call.url)[0].host), {(call.method, call.url)}, False
+        while self.applies_to(response):
+            steps.append(_describe(call, response))
+            is_result = is_result or (response.status in _TO_RESULT and call.method not in _READING)
+            with without_repeat(steps, is_result):
+                try:
+                    call = next_call(call, response, hosts)
+                    if len(steps) > MAX_REDIRECTS:
+                        raise ValueError(f"it is one of more than {MAX_REDIRECTS} redirects")
+                    if (call.method, call.url) in seen and "set-cookie" not in response.headers:
+                        raise ValueError("it leads in a circle")
+                except ValueError as error:
+                    raise Rejected(f"answered {steps[-1]}, which is not followed: {error}", code="D530") from error
+                seen.add((call.method, call.url))
+                response = await self._send(call)
+        return replace(response, url=call.url, redirects=tuple(steps), is_result=is_result)
+
+    async def _send(self, call: Call) -> Response:
+        check_chosen_host(call.url)
+        body, size = (b"", 0) if call.body is None else await call.body()
+        seconds = max(call.deadline - asyncio.get_running_loop().time(), 0.001)
+        client = self._plain if call.has_left else self._own
+        return await client.send(
+            call.method, call.url, call.headers, body, size=size, seconds=seconds, limit=call.limit
+        )
+
+
+def with_redirects(receipt: Receipt, response: Response) -> Receipt:
+    """The receipt with the redirects in its note."""
+    return replace(receipt, note=", ".join([*response.redirects, receipt.note])[:1000])
+
+
+@contextmanager
+def without_repeat(steps: Collection[str], is_result: bool, *, is_verdict: bool = False) -> Iterator[None]:
+    """Parks a delivery that fails while its result is fetched: the work is done, and a retry would do it again. With
+    `is_verdict` the result has come, so that a rejection stands."""
+    try:
+        yield
+    except DeliveryError as error:
+        if not is_result or (is_verdict and isinstance(error, Rejected)):
+            raise
+        reason = f"answered {', '.join(steps)}, so the request is not sent again; its result is missing: {error}"
+        raise MaybeSent(reason, evidence=error.evidence, code="D531", is_answered=True) from error

@@ -1,0 +1,121 @@
+"""The client of a source that asks an API. The source keeps addresses with the references to their secrets, such as
+`?key={secret:shop}`, because it stores them. This client puts the secrets in, and takes them out of the response."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping
+from typing import Any, Final, Protocol
+from urllib.parse import unquote
+
+from esb_plugins.adapters.http.address import split_url
+from esb_plugins.adapters.http.body_secrets import read_secrets, without_echo, write_secrets
+from esb_plugins.adapters.http.client import Client
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.outcome import is_part, without_part
+from esb_plugins.adapters.http.redirects import Body, Call, Redirects
+from esb_plugins.adapters.http.session import NtlmAuth, Session
+from msgspec.structs import replace
+
+from esb import Context, Rejected, Secret, SentSecrets, Text
+
+_PACKED: Final = re.compile(r"\b(?:br|zstd|compress|gzip|deflate)\b", re.IGNORECASE)
+_SHORT_CHARS: Final = 6
+"""A shorter secret is recognised only as the value of a parameter."""
+
+
+class RequestOptions(Protocol):
+    @property
+    def headers(self) -> Mapping[str, str]: ...
+    @property
+    def redirects(self) -> bool: ...
+    @property
+    def hosts(self) -> tuple[str, ...]: ...
+
+
+def fill_header(template: Text, scope: Mapping[str, Any]) -> str:
+    """The value of a header, with its secrets. Raises Unauthorized and MessageError."""
+    if "secret:" in template.text:
+        template = template.with_secrets(SentSecrets(), "header")
+    return str(template.fill(scope, "header"))
+
+
+class SourceClient:
+    """`address` is the template of the URL. `plain` has no cookies and no client certificate. With `reads_on` the
+    source asks for what follows, so that a response may be a part of a list. `fields` are the secrets of the body."""
+
+    def __init__(
+        self, address: str, options: RequestOptions, context: Context, own: Client | Session, plain: Client, *,
+        reads_on: bool, fields: Mapping[str, Secret] = {},
+    ) -> None:  # fmt: skip
+        self._own = own
+        self._context = context
+        self._fields = fields
+        self._redirects = Redirects(own, plain, options.hosts) if options.redirects else None
+        texts = [(address, "url"), *((text, "header") for text in options.headers.values())]
+        self._templates = [(context.template(text), quote) for text, quote in texts if "secret:" in text]
+        self._wants_part = "range" in map(str.lower, options.headers)
+        self._reads_on = reads_on
+
+    async def send(
+        self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, seconds: float, limit: int
+    ) -> Response:
+        """As `Client.send`. Also raises Rejected for a success that is not the whole, or cannot be unpacked."""
+        sent, deadline = SentSecrets(), asyncio.get_running_loop().time() + seconds
+        for template, quote in self._templates:
+            template.with_secrets(sent, quote)
+        if sent.in_url:
+            references = "|".join(map(re.escape, sorted(sent.in_url, key=len, reverse=True)))
+            url = re.sub(references, lambda found: sent.in_url[found[0]], url)
+        if self._fields:
+            name = next((name for name in headers if name.lower() == "content-type"), "Content-Type")
+            values = read_secrets(self._fields, self._context, sent)
+            body, media_type = write_secrets(body, headers.get(name, "application/json"), values)
+            headers = {**headers, name: media_type}
+        response = await self._own.send(method, url, headers, body, seconds=seconds, limit=limit)
+        if self._redirects is not None and self._redirects.applies_to(response):
+
+            async def same_body() -> tuple[Body, int]:
+                return body, len(body)
+
+            call = Call(
+                method=method, url=url, headers=headers, body=same_body, deadline=deadline, limit=limit, secrets=sent,
+                logins=await self._login_names(), has_secret_body=bool(self._fields),
+            )  # fmt: skip
+            response = await self._redirects.follow(call, response, [])
+            if split_url(response.url)[0] != split_url(url)[0]:
+                response = replace(response, url="")  # the next page would take the login there
+        return self._whole(without_echo(_with_references(response, sent), sent) if sent else response)
+
+    async def _login_names(self) -> tuple[str, ...]:
+        auth = self._context.auth
+        return () if auth is None or isinstance(auth, NtlmAuth) else tuple(await auth.headers())
+
+    def _whole(self, response: Response) -> Response:
+        if response.body and response.status < 300 and _PACKED.search(response.headers.get("content-encoding", "")):
+            coding = response.headers["content-encoding"]
+            raise Rejected(f"the answer is packed with {coding:.40}, which esb cannot unpack", code="D533")
+        if self._wants_part or not is_part(response):
+            return response
+        if not self._reads_on or not without_part(response).is_complete:
+            part = response.headers.get("content-range", "no Content-Range")
+            raise Rejected(f"answered 206 with only a part ({part:.80})", code="D533")
+        return response
+
+
+def _with_references(response: Response, sent: SentSecrets) -> Response:
+    """The response with the reference in place of each secret of the URL, so that its link to the next page works."""
+    for reference, value in sent.in_url.items():
+        one = SentSecrets()
+        one.add(unquote(value))
+        pattern = "|".join(map(re.escape, one.spellings))
+        if len(value) < _SHORT_CHARS:
+            pattern = rf"""(?<==)(?:{pattern})(?![^&#"'<>\s\\])"""
+        response = replace(
+            response,
+            url=re.sub(pattern, reference, response.url),
+            headers={name: re.sub(pattern, reference, text) for name, text in response.headers.items()},
+            body=re.sub(pattern.encode("utf-8", "replace"), reference.encode(), response.body),
+        )
+    return response

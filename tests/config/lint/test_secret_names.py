@@ -1,0 +1,101 @@
+"""`esb check` names a secret's name wherever its letters would be used."""
+
+from __future__ import annotations
+
+import tomllib
+from types import UnionType
+from typing import get_args, get_origin
+
+import pytest
+from msgspec.structs import fields
+from support.small_configs import find_problems, found, registry, written
+
+from esb.config.toml.writer import format_value
+from esb.plugin.option_types import Encoding, Expression, Secret
+
+HEAD = 'esb = {}\n[defaults]\nowner = "t@example.org"\n[secrets]\nshop = "env:SHOP"\nhmac_a = "env:A"\n'
+ROUTE = '[target.out]\nmemory = "o"\n[route.r]\nfrom = { memory = "in" }\nto = ["out"]\n'
+
+
+def codes(text, format=2):
+    return [problem.code for problem in found(HEAD.format(format) + text) if problem.code[1:] in ("530", "213", "172")]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        ROUTE + """do = [{ set = { "header.key" = '"secret:shop"' } }]""",
+        ROUTE + """do = [{ log = "key secret:shop" }]""",
+        ROUTE + """do = [{ log = "x", if = 'header.key == "secret:shop"' }]""",
+        ROUTE + """do = [{ template = "text", text = "key=secret:shop" }]""",
+        """[map.m]\nkey = '"secret:shop"'""",
+        """[map.m]\nkey = { text = "secret:shop" }""",
+        """[var]\nkey = "secret:shop\"""",
+        """[target.t]\nrun = ["/bin/true", "--key=secret:shop"]""",
+        """[target.t]\nhttp = "PUT http://a.example/"\nproxy = "http://a.example"\nca = "secret:undeclared\"""",
+    ],
+)
+def test_the_name_in_a_plain_text_is_an_error_and_in_format_1_a_warning(text):
+    assert (codes(text), codes(text, 1)) == (["E530"], ["W530"])
+
+
+@pytest.mark.parametrize(
+    ("value", "in_1", "in_2"),
+    [
+        ("Bearer {secret:shop}", [], []),
+        ("secret:shop", ["W530"], []),
+        ("{secret:shoq}", ["E213"], ["E213"]),
+        ("secret:shoq", ["W530"], ["E213"]),
+        ("{'secret:'}shop {hmac(raw, 'secret:hmac_a')} arn:aws:secretsmanager:1:secret:other", [], []),
+    ],
+)
+def test_a_header_takes_a_declared_secret(value, in_1, in_2):
+    text = f'[target.t]\nhttp = "PUT http://a.example/"\nheaders = {{ Authorization = "{value}" }}'
+    assert (codes(text, 1), codes(text)) == (in_1, in_2)
+
+
+def test_braces_where_no_secret_goes_are_an_error_in_both_formats():
+    assert codes(ROUTE + 'do = [{ log = "{secret:shop}" }]', 1) == ["E530"]
+    problems = found(HEAD.format(1) + '[target.t]\nhttp = "PUT http://{secret:shop}/"')
+    assert any("not in its host" in problem.message for problem in problems)
+
+
+def test_the_file_of_a_template_is_checked(tmp_path):
+    (tmp_path / "maps").mkdir()
+    (tmp_path / "maps/a.txt").write_text("key=secret:shop")
+    file = written(tmp_path, HEAD.format(2) + ROUTE + 'do = [{ template = "text", file = "maps/a.txt" }]')
+    assert any(item.code == "E530" and "maps/a.txt" in item.message for item in find_problems(file, registry()))
+
+
+def text_options(component):
+    """The options that take any text, or texts by name."""
+    for field in fields(component.options):
+        for kind in get_args(field.type) if isinstance(field.type, UnionType) else [field.type]:
+            inner = get_args(kind)[-1] if get_origin(kind) is dict else kind
+            if (
+                isinstance(inner, type)
+                and issubclass(inner, str)
+                and not issubclass(inner, (Secret, Expression, Encoding))
+            ):
+                yield field.encode_name, {"x": "secret:shop"} if inner is not kind else "secret:shop"
+
+
+def test_every_text_option_of_every_source_and_target_names_the_secret():
+    tried = 0
+    for (kind, name), component in registry().components.items():
+        if kind not in ("source", "target"):
+            continue
+        example = tomllib.loads(component.example)
+        sections = (
+            example.get("target", {}).values()
+            if kind == "target"
+            else [r["from"] for r in example.get("route", {}).values()]
+        )
+        section = next((item for item in sections if name in item), {"frame": "astm"} if name == "serial" else {})
+        options = {name if key == component.main else key: value for key, value in text_options(component)}
+        table = format_value(section | options)
+        text = f"[target]\nt = {table}" if kind == "target" else f"[route.r]\nfrom = {table}"
+        problems = found(HEAD.format(1) + text)
+        assert sum(problem.code == "W530" for problem in problems) == len(options), (kind, name, problems)
+        tried += len(options)
+    assert tried > 100

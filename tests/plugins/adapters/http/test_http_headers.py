@@ -1,0 +1,99 @@
+"""Headers that a target passes on, headers of replies, and responses that are only a part."""
+
+from __future__ import annotations
+
+import gzip
+
+import pytest
+from esb_plugins.adapters.http.target import TARGET
+from support.api_bus import api_bus
+from support.http_peer import answer, peer
+from support.plugin_context import FakeServices, make_context, options_of
+from support.small_configs import BEGIN, found
+from support.waiting import until
+
+from esb import Delivery
+
+OUT = '[target.out]\nmemory = "out"\n[route.r]\nto = ["out"]\n'
+
+
+async def sent(headers, /, body=b"{}", response=answer(), **options):
+    delivery = Delivery(id="1", message_id="1", route="r", target="t", headers=headers, content=body, size=len(body))
+    async with peer(response) as there:
+        given = options_of(TARGET, http=f"POST {there.url()}", **options)
+        async with TARGET.open(given, make_context(FakeServices(), "target.t")) as target:
+            receipt = await target.deliver(delivery)
+    return there.seen[0], delivery.exchange, receipt
+
+
+async def test_a_star_passes_no_login_and_nothing_about_the_connection():
+    never = ["host", "content-length", "transfer-encoding", "upgrade", "content-type", "accept-encoding", "esb-x"]
+    named = ["authorization", "cookie", "x-auth-token", "content-encoding", "range", "a b"]
+    headers = dict.fromkeys(["x-plant", "x-own", *never, *named], "77") | {"x-bad": "a\x1b"}
+    seen, exchange, _ = await sent(headers, pass_headers=["*"], headers={"X-Own": "ours"})
+    assert [name for name, value in seen.headers.items() if value == "77"] == ["x-plant"]
+    assert len(seen.names) == len(set(seen.names))
+    assert all(name in exchange.headers["(left out)"] for name in [*named, "x-bad"])
+
+
+async def test_a_login_passes_by_its_name():
+    seen, _, _ = await sent({"cookie": "a=1"}, pass_headers=["Cookie"])
+    assert seen.headers["cookie"] == "a=1"
+
+
+@pytest.mark.parametrize(("body", "coding"), [(gzip.compress(b"{}"), "gzip"), (b"{}", None)])
+async def test_a_content_encoding_passes_while_the_body_is_packed(body, coding):
+    seen, _, _ = await sent({"content-encoding": "gzip"}, body, pass_headers=["x-*"])
+    assert seen.headers.get("content-encoding") == coding
+
+
+@pytest.mark.parametrize(("part", "is_whole"), [("bytes 0-1/9", False), ("bytes 0-1/*", False), ("bytes 0-1/2", True)])
+async def test_a_part_of_the_bytes_is_no_reply(part, is_whole):
+    _, _, receipt = await sent({}, response=answer(206, "12", content_range=part))
+    assert (receipt.reply is not None) == is_whole
+
+
+@pytest.mark.parametrize(
+    "response", [answer(206, "[1]", content_range="items 0-0/9"), answer(200, "x", content_encoding="br")]
+)
+async def test_a_poll_makes_no_message_of_a_part_or_of_packed_bytes(tmp_path, response):
+    async with peer(response) as there, api_bus(tmp_path, f'{OUT}from = {{ poll = "GET {there.url()}" }}') as bus:
+        await until(lambda: "D533" in repr(bus.bus.services.healths))
+
+
+async def test_a_reply_has_the_headers_of_its_step_and_its_source_also_when_repeated(tmp_path):
+    text = f"""{OUT}
+from = {{ http = "POST /in", reply = {{ from = "route:r", headers = {{ X-Id = "{{message.id}}" }} }} }}
+do = [
+  {{ read = "json" }},
+  {{ reply = "{{body}}", status = 201, headers = {{ Location = "/o/{{body.id}}", Content-Type = "text/x-o" }} }},
+]"""
+    async with api_bus(tmp_path, text) as bus:
+        replies = [await bus.post('{"id": 7}', idempotency_key="k") for _ in range(2)]
+        refused = [await bus.post(f'{{"id": "7{mark}X-Bad: 1"}}') for mark in ("\\r\\n", "\\u001b")]
+    for status, headers, _ in replies:
+        assert (status, headers["location"], headers["content-type"]) == (201, "/o/7", "text/x-o")
+        assert len(headers["x-id"]) == 36
+    assert all(status >= 400 and "x-bad" not in headers for status, headers, _ in refused)
+
+
+async def test_a_request_that_lacks_a_value_of_the_replys_headers_is_not_stored(tmp_path):
+    source = """from = { http = "POST /in", reply = { headers = { location = "/o/{source.query.n}" } } }"""
+    async with api_bus(tmp_path, OUT + source) as bus:
+        assert [(await bus.post("lost-body", path))[0] for path in ("/in", "/in?n=a%0D%0Ab")] == [422, 422]
+        assert b"lost-body" not in bus.stored()
+        status, headers, _ = await bus.post(path="/in?n=7")
+    assert (status, headers["location"]) == (202, "/o/7")
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        ('from = { http = "POST /a", reply = { headers = { Content-Length = "1" } } }', "not a header that a reply"),
+        ('from = { http = "POST /a", reply = { headers = { X = "{body.id}" } } }', "cannot reply with body.id"),
+        ('from = { mllp = "127.0.0.1:2575", reply = { headers = { X = "1" } } }', "has no headers"),
+        ('from = { route = true }\ndo = [{ reply = "1", headers = { "a b" = "1" } }]', "not a header that a reply"),
+    ],
+)
+def test_headers_that_a_reply_cannot_have_are_refused(lines, reason):
+    assert any(reason in problem.message for problem in found(f'{BEGIN}[route.r]\nto = ["erp"]\n{lines}'))
