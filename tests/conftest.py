@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from support import forked
 from support.paths import CORPORA
+from support.servers.activemq import Classic, running_classic
 from support.servers.apicurio import running_apicurio
 from support.servers.artemis import Artemis, running_artemis
 from support.servers.kafka import Kafka, running_kafka
@@ -151,6 +152,13 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     """A second RabbitMQ, which demands TLS with a client certificate."""
     with guard(tmp_path_factory.mktemp("guarded")) as found:
         yield found
+
+
+@pytest.fixture(scope="session")
+def activemq(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Classic]:
+    """The ActiveMQ Classic of this pytest process."""
+    with running_classic(tmp_path_factory.mktemp("activemq")) as server:
+        yield server
 
 
 @pytest.fixture(scope="session")

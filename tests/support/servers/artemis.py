@@ -15,6 +15,8 @@ HOME = DOWNLOADS / "artemis"
 USER, PASSWORD = "esb", "test:only\\7"
 """The password has the characters that other frames than CONNECT escape."""
 JAVA = ("java", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog4j2.disableJmx=true")
+SENDER = Path(__file__).with_name("JmsSender.java")
+CLASSIC_FACTORY = "org.apache.activemq.ActiveMQConnectionFactory"
 PERMISSIONS = (
     "createNonDurableQueue deleteNonDurableQueue createDurableQueue deleteDurableQueue createAddress consume send"
 )
@@ -96,6 +98,15 @@ class Artemis:
         login = ("--url", f"tcp://127.0.0.1:{self.port}", "--user", USER, "--password", PASSWORD)
         done = subprocess.run(self._command(*words, *login), capture_output=True, text=True, timeout=300, check=True)
         return done.stdout
+
+    def send_each_kind(self) -> None:
+        """Fills the queues `jms.*` of JmsSender.java."""
+        factory = "org.apache.activemq.artemis.jms.client.ActiveMQConnectionFactory"
+        text = SENDER.read_text().replace("jakarta.jms", "javax.jms").replace(CLASSIC_FACTORY, factory)
+        (source := self._folder / SENDER.name).write_text(text)
+        url = f"tcp://127.0.0.1:{self.port}"
+        arguments = (url, f"{url}?compressLargeMessage=true", USER, PASSWORD)
+        subprocess.run([*JAVA, "-Dfile.encoding=UTF-8", "-cp", f"{HOME}/lib/*", source, *arguments], timeout=300, check=True)
 
     def _command(self, *words: str) -> list[str]:
         places = {

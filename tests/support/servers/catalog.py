@@ -46,6 +46,7 @@ class Server(NamedTuple):
 
 
 SERVERS = {
+    "activemq": Server(JAVA, "usr/bin/mvn", (), ("activemq",), "activemq", is_shared=True),
     "apicurio": Server(JAVA, "usr/bin/mvn", (), ("apicurio",), "apicurio", is_shared=True),
     "artemis": Server(JAVA, "usr/bin/mvn", ("artemis",), ("artemis",), "artemis", is_shared=True),
     "chromium": Server("chromium", "usr/bin/chromium", ("chromium", "run-driver"), ("browser",)),
