@@ -48,6 +48,11 @@ class BrokerSession(ABC, Generic[Item]):
         """The items that have waited are stored."""
         return
 
+    def report_wait(self, reason: str, /) -> None:
+        """Items have waited for room for over a second; "" when they are stored. A session shows the reason in its
+        health, beside its own problems."""
+        return
+
     async def refuse(self, item: Item, error: MessageError, /) -> None:
         """Handles an item that the route will never accept. It is not acknowledged."""
         raise error

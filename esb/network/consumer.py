@@ -98,6 +98,7 @@ class _Flow(Generic[Item]):
         self._wait_s = RETRY_DELAY_S
         self._flushes = 0
         self._is_paused = False
+        self._lack_of_room = ""
         self._is_ending = False
         self._changed = asyncio.Event()
         self._may_fetch = asyncio.Event()
@@ -188,15 +189,21 @@ class _Flow(Generic[Item]):
         self._is_paused = True
         await self._session.pause()
         self._context.logger("sources").info("%d messages of %s wait for room", len(self._waiting), self._name)
+        is_reported = False
         while self._waiting and not self._is_lost(reader):
             wait_s, self._wait_s = self._wait_s, RETRY_DELAY_S
             await self._context.clock.sleep(wait_s)
             if self._waiting and not self._flushes and not self._is_lost(reader):
-                entries, self._waiting = self._waiting, []
+                entries, self._waiting, self._lack_of_room = self._waiting, [], ""
                 self._begin(self._store_again(entries))
                 await asyncio.wait(self._commits)
                 self._commits.pop().result()
+                if self._lack_of_room and not is_reported:
+                    is_reported = True
+                    self._session.report_wait(f"the source waits for room: {self._lack_of_room}")
         if not self._is_lost(reader):
+            if is_reported:
+                self._session.report_wait("")
             await self._session.resume()
             self._is_paused = False
 
@@ -260,6 +267,8 @@ class _Flow(Generic[Item]):
                 self._wait_s = max(self._wait_s, getattr(outcome, "retry_after", RETRY_DELAY_S))
                 if not isinstance(outcome, Refusal | StoreError):
                     faults.append(outcome)
+                elif not isinstance(outcome, OverLimit):
+                    self._lack_of_room = self._lack_of_room or str(outcome)
             elif self._waiting and self._session.in_order:
                 self._waiting.append((item, True))
             else:

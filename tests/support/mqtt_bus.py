@@ -36,13 +36,15 @@ def health(bus: Bus) -> str:
 
 class ScriptedBroker:
     """A broker of version 5. `welcome` is the content of its CONNACK and `granted` the codes of its SUBACK. `reason` gives
-    the rest of the PUBACK for a PUBLISH, or None for no answer."""
+    the rest of the PUBACK for a PUBLISH, or None for no answer. `backlog` is sent before the SUBACK."""
 
     def __init__(self) -> None:
         self.url = ""
         self.welcome, self.granted = b"\1\0\0", b"\1"
         self.reason: Callable[[bytes], bytes | None] = lambda content: b""
         self.answers_pings = True
+        self.pings = 0
+        self.backlog = b""
         self.subscribers: list[asyncio.StreamWriter] = []
         self.writers: list[asyncio.StreamWriter] = []
         self.acknowledged: list[int] = []
@@ -55,12 +57,13 @@ class ScriptedBroker:
             if kind == 1:
                 writer.write(packet(0x20, self.welcome))
             elif kind == 8:
-                writer.write(packet(0x90, content[:2] + b"\0" + self.granted))
+                writer.write(self.backlog + packet(0x90, content[:2] + b"\0" + self.granted))
                 self.subscribers.append(writer)
             elif kind == 4:
                 self.acknowledged.append(int.from_bytes(content[:2]))
-            elif kind == 12 and self.answers_pings:
-                writer.write(packet(0xD0, b""))
+            elif kind == 12:
+                self.pings += 1
+                writer.write(packet(0xD0, b"") if self.answers_pings else b"")
             elif kind == 3:
                 self.published.append(content)
                 if (reason := self.reason(content)) is not None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.routing.planner import Plan, Planner
-from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.routing.step_runner import DecisionLog, with_first_notes
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import Acceptance, MessageOrigin, NewBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
@@ -287,6 +287,8 @@ class Preparer:
         """The plan with the keys by which a duplicate is recognised in the commit."""
         incoming, spec = item.incoming, item.planner.spec
         planned = plan.message.as_maybe_sent() if incoming.maybe_sent else plan.message
+        if incoming.notes:
+            planned = replace(planned, trace=with_first_notes(planned.trace, incoming.notes))
         has_key = plan.key is not None and planned.state == "open" and not self._waits_for_reply
         if has_key and self._context.has_shared_keys(self._route):
             # The group decides who owns the key; the message is planned again when it is this node.

@@ -137,6 +137,13 @@ class DecisionLog(Struct, omit_defaults=True):
 _encode = msgspec.msgpack.Encoder().encode
 
 
+def with_first_notes(trace: bytes, notes: Sequence[str]) -> bytes:
+    """Encoded decisions with these notes before their own."""
+    decisions = msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
+    decisions.notes = (*notes, *decisions.notes)
+    return _encode(decisions)
+
+
 class DecisionEncoder:
     """Encodes the decision logs of one route. Frequent ones are encoded once and cached."""
 

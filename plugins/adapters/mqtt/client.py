@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import selectors
 import socket
 import ssl
 from collections import deque
@@ -22,6 +23,7 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from esb import (
     Context,
     DeliveryError,
+    Duration,
     EsbError,
     Tls,
     Unauthorized,
@@ -39,6 +41,8 @@ _Properties: Any = Properties
 
 CONNECT_TIMEOUT_S: Final = 10.0
 CLOSE_TIMEOUT_S: Final = 2.0
+SUBSCRIBE_TIMEOUT_S: Final = 30.0
+PINGREQ: Final = b"\xc0\0"
 MAX_READS: Final = 128
 """Packets that are read before other tasks get their turn."""
 
@@ -143,6 +147,7 @@ def to_welcome(has_session: bool, properties: Any) -> Welcome:
         max_qos=getattr(properties, "MaximumQoS", usual.max_qos),
         can_retain=bool(getattr(properties, "RetainAvailable", usual.can_retain)),
         session_expiry_s=getattr(properties, "SessionExpiryInterval", None),
+        keep_alive_s=getattr(properties, "ServerKeepAlive", None),
     )
 
 
@@ -152,6 +157,13 @@ def refusal(options: BrokerOptions, reason: Reason) -> DeliveryError:
         return Unauthorized(f"{options.url} refuses the login: {reason.text}", code="D480")
     hint = '; write version = "3.1.1"' if reason.code == UNSUPPORTED_VERSION and options.version == "5" else ""
     return Unavailable(f"{options.url} refuses the connection: {reason.text}{hint}", code="D481")
+
+
+def _has_room(connection: socket.socket) -> bool:
+    """Whether the socket takes a small packet whole."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection, selectors.EVENT_WRITE)
+        return bool(selector.select(0))
 
 
 class Client:
@@ -165,6 +177,9 @@ class Client:
         self._descriptor: int | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._packets = 0
+        self._pinged_at = self._loop.time()
+        self._listened_s = self._received_at_s = 0.0
+        self._asked_at_s: float | None = None
         self._is_reading = self._is_writing = self._is_flush_due = False
         self._answers: dict[int, Answer] = {}
         self._unsent: deque[tuple[Publication, Answer, Callable[[], None]]] = deque()
@@ -256,8 +271,13 @@ class Client:
             raise await self.ended
         answer: Answer = self._loop.create_future()
         self._answers[packet_id] = answer
+        self._asked_at_s = self._listened_s
         self._flush()
-        if isinstance(reasons := await answer, DeliveryError):
+        try:
+            reasons = await answer
+        finally:
+            self._asked_at_s = None
+        if isinstance(reasons, DeliveryError):
             raise reasons
         return reasons
 
@@ -297,13 +317,33 @@ class Client:
             connection.close()
 
     def _keep_alive(self) -> None:
-        self._timer = self._loop.call_later(min(1.0, self._options.keep_alive / 4), self._keep_alive)
-        self._paho.loop_misc()
-        self._flush()
+        """Time counts against the broker only while the socket is read, because an answer may wait behind messages.
+        paho's own keep-alive cannot be paused, and is not used."""
+        url, seconds = self._options.url, self.welcome.keep_alive_s or self._options.keep_alive
+        tick_s = min(1.0, seconds / 4)
+        self._timer = self._loop.call_later(tick_s, self._keep_alive)
+        self._listened_s += tick_s if self._is_reading else 0.0
+        if self._listened_s - self._received_at_s > 2 * seconds:
+            self.abort(Unavailable(f"{url} has not answered for {Duration(seconds)}", code="D481"))
+        elif self._asked_at_s is not None and self._listened_s - self._asked_at_s > SUBSCRIBE_TIMEOUT_S:
+            self.abort(Unavailable(f"{url} does not answer the subscription", code="D481"))
+        elif self._welcomed.done() and self._loop.time() - self._pinged_at >= seconds / 2:
+            self._ping()
+
+    def _ping(self) -> None:
+        """paho has no call for a ping. While it has bytes to write, a packet may be half sent."""
+        connection: Any = self._paho.socket()
+        if self._paho.want_write() or not _has_room(connection):
+            return
+        self._pinged_at = self._loop.time()
+        try:
+            connection.send(PINGREQ)
+        except OSError:
+            self.abort(ClosedByBroker(f"{self._options.url} has closed the connection"))
 
     def _read(self) -> None:
         """TLS may hold whole packets that the socket no longer shows, so those are read without a further event."""
-        connection = self._paho.socket()
+        connection, self._received_at_s = self._paho.socket(), self._listened_s
         for _ in range(MAX_READS):
             if not self._is_reading:
                 return
@@ -361,13 +401,14 @@ class Client:
         elif not self._welcomed.done():
             self.welcome = to_welcome(flags.session_present, properties)
             self._welcomed.set_result(None)
+            if self.welcome.keep_alive_s and self._timer is not None:
+                self._timer.cancel()
+                self._keep_alive()
 
     def _on_disconnect(self, _: object, __: object, flags: paho.DisconnectFlags, code: Any, properties: Any) -> None:
         url, reason = self._options.url, to_reason(code, properties)
         if flags.is_disconnect_packet_from_server:
             self.abort(ClosedByBroker(f"{url} has closed the connection: {reason.text}", reason.code))
-        elif code == "Keep alive timeout":
-            self.abort(Unavailable(f"{url} has not answered for {self._options.keep_alive}", code="D481"))
         elif not self._welcomed.done():
             hint = "check the version, TLS and the client certificate"
             self.abort(Unavailable(f"{url} has closed the connection before the login; {hint}", code="D481"))

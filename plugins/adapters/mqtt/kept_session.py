@@ -17,6 +17,7 @@ from esb_plugins.adapters.broker_headers import lasting_digest
 from esb_plugins.adapters.mqtt.packets import Received
 from esb_plugins.adapters.mqtt.topics import matches
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 ID_PROPERTY: Final = "message-id"
 """The user property with a publisher's own id of a message. The target sends the delivery id in it."""
@@ -26,10 +27,34 @@ MAX_REPEATS: Final = 10_000
 """The newest packet ids among which a repeat is looked for. mosquitto may send far more than `prefetch` at once."""
 MIN_GAPLESS: Final = 100
 """After so many packet ids in a row, a gap means that the broker has dropped messages."""
+LOSS_LIFETIME_S: Final = 86_400.0
+"""A loss is shown as a problem for this long."""
 
 
 def _token() -> str:
     return uuid4().hex[:16]
+
+
+def publisher_id(message: Received) -> str:
+    return next((value for name, value in message.properties if name.lower() == ID_PROPERTY), "")
+
+
+class Losses(Struct, frozen=True, kw_only=True):
+    """The losses at the broker. Gaps are added up until a day has passed without one. A time is 0 without a loss."""
+
+    skipped_ids: int = 0
+    last_gap_at: float = 0.0
+    session_lost_at: float = 0.0
+
+    def with_gap(self, skipped_ids: int, now: float) -> Losses:
+        earlier = self.skipped_ids if now - self.last_gap_at < LOSS_LIFETIME_S else 0
+        return replace(self, skipped_ids=earlier + skipped_ids, last_gap_at=now)
+
+    def problems(self, now: float) -> list[str]:
+        gaps = f"has skipped {self.skipped_ids} packet ids in all, so it has probably dropped as many messages"
+        session = "has lost the session, and with it the messages that waited there"
+        losses = ((self.session_lost_at, session), (self.last_gap_at, gaps))
+        return [f"D932 the broker {text}" for time, text in losses if time and now - time < LOSS_LIFETIME_S]
 
 
 class Record(Struct, kw_only=True):
@@ -51,7 +76,8 @@ class Record(Struct, kw_only=True):
     has_freed_ids: bool = False
     """A packet of the series may have been acknowledged. Until then the broker cannot use its ids again."""
     gapless: int = 0
-    """The packet ids in a row that have come without a gap."""
+    """The packet ids in a row that have come without a gap. From MIN_GAPLESS on, a gap does not end the row."""
+    losses: Losses = Losses()
 
     @classmethod
     def of(cls, checkpoint: bytes | None, client: str) -> Record | None:
@@ -87,7 +113,7 @@ class Identifier:
             live = record.live_filters
             live += [name for name in record.filters if name not in live and matches(name, message.topic)]
         digest = hashlib.sha256(b"%b\0%b" % (message.topic.encode(), message.body)).hexdigest()[:32]
-        if own := next((value for name, value in message.properties if name.lower() == ID_PROPERTY), ""):
+        if own := publisher_id(message):
             return f"id/{own[:100]}/{lasting_digest(message.properties)}/{digest}"
         return f"retained/{record.session}/{digest}" if message.is_retained else f"{place}/{digest}"
 
@@ -105,13 +131,20 @@ class Identifier:
         step = (message.packet_id - record.packet_id) % PACKET_IDS
         if record.series and 0 < step <= PACKET_IDS // 2:
             self.skipped_ids += step - 1 if record.gapless >= MIN_GAPLESS else 0
-            record.gapless = record.gapless + 1 if step == 1 else 0
+            record.gapless = record.gapless + 1 if step == 1 or record.gapless >= MIN_GAPLESS else 0
             record.number += step
         else:
+            self.skipped_ids += (step - 1) % PACKET_IDS if self._is_long_gap(message) else 0
             record.reuses_ids |= bool(record.series) and not message.is_redelivered
             record.series, record.number, record.gapless, record.has_freed_ids = _token(), 0, 0, False
         record.packet_id = message.packet_id
         return f"{record.series}/{record.number}"
+
+    def _is_long_gap(self, message: Received) -> bool:
+        """A gap of over half of all ids looks like a step back. A broker that reuses ids goes back to low ones."""
+        record = self._record
+        counts_up = bool(record.series) and record.gapless >= MIN_GAPLESS
+        return counts_up and not message.is_redelivered and message.packet_id > MAX_REPEATS
 
     def _is_repeat(self, number: int, packet_id: int) -> bool:
         """Repeats come first, and in their old order. A broker that takes the lowest free id, or that begins again with

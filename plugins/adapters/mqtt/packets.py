@@ -66,6 +66,7 @@ class Welcome(Struct, frozen=True, kw_only=True):
     max_qos: int = 1
     can_retain: bool = True
     session_expiry_s: int | None = None
+    keep_alive_s: int | None = None
 
 
 class ClosedByBroker(Unavailable):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
 from esb_plugins.adapters.broker_headers import LINE_BREAKS, valid_media_type
-from esb_plugins.adapters.mqtt.kept_session import MAX_PREFETCH, Identifier, Record
+from esb_plugins.adapters.mqtt.kept_session import MAX_PREFETCH, Identifier, Losses, Record, publisher_id
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Received
 from esb_plugins.adapters.mqtt.peers import source_peer
@@ -45,16 +45,20 @@ if TYPE_CHECKING:
 
 MAX_UNREAD, MAX_UNREAD_BYTES = 10_000, 32_000_000
 """Above these the socket is not read. `prefetch` does not limit messages with QoS 0."""
-SUBSCRIBE_TIMEOUT_S: Final = 30.0
 SESSION_TAKEN_OVER: Final = 0x8E
 CLOSINGS, SHORT_CONNECTION_S = 3, 120.0
 """A broker that closes so many short connections in a row, and names no reason, has another client with the same id."""
-SESSION_LOST: Final = "D932 the broker has lost the session, and with it the messages that waited there"
 WARNING_S: Final = 600.0
-"""Time for which the source is degraded after the broker has lost messages, or another client has used its id."""
+"""Time for which the source is degraded after another client has used its id, or after a shortened session expiry."""
+SENT_AGAIN: Final = "may be a repeat: the broker has sent it again (DUP), and esb may have had it before"
+RETAINED_AGAIN: Final = "may be a repeat: it is retained, and an earlier session or another node may have had it"
+PROPERTY_LEFT_OUT: Final = "a user property with a line break is left out"
 
 
-def to_incoming(message: Received, source_id: str) -> Incoming:
+def to_incoming(message: Received, source_id: str, doubt: str = "") -> Incoming:
+    notes = [doubt] if doubt else []
+    if any(LINE_BREAKS.search(name + value) for name, value in message.properties):
+        notes.append(PROPERTY_LEFT_OUT)
     return Incoming(
         body=message.body,
         headers=_headers(message) if message.properties else {},
@@ -69,6 +73,7 @@ def to_incoming(message: Received, source_id: str) -> Incoming:
             "correlation_data": message.correlation_data.hex(),
         },
         source_id=source_id,
+        notes=notes,
         can_reject=False,
         media_type=valid_media_type(message.content_type),
     )
@@ -156,8 +161,8 @@ class Session(BrokerSession[Item]):
         self._saved = b""
         self._saving = asyncio.Lock()
         self._freed_series = ""
-        self._warning_ends: float | None = None
-        self._lasting_warning = ""
+        self._warning_ends = 0.0
+        self._warning = self._lasting_warning = self._store_fault = self._wait = self._reported = ""
         inbox.client = client
         client.ended.add_done_callback(lambda _: inbox.changed.set())
 
@@ -173,15 +178,27 @@ class Session(BrokerSession[Item]):
             raise lost
         items = [Item(message, self._identifier.identify(message)) for message in self._inbox.take(limit)]
         self._unacknowledged.extend(item for item in items if item.message.packet_id)
-        await self.save_record()
-        await self.acknowledge([item for item in items if item.source_id is None])
         if skipped := self._identifier.skipped_ids:
             self._identifier.skipped_ids = 0
-            self.warn(f"D932 the broker has skipped {skipped} packet ids, so it has probably dropped messages")
+            self._record.losses = self._record.losses.with_gap(skipped, self._context.clock.now())
+            self._report()
+        await self.save_record()
+        await self.acknowledge([item for item in items if item.source_id is None])
         return [item for item in items if item.source_id is not None]
 
     def to_incoming(self, item: Item, /) -> Incoming:
-        return to_incoming(item.message, item.source_id or "")
+        return to_incoming(item.message, item.source_id or "", self._doubt(item.message))
+
+    def _doubt(self, message: Received) -> str:
+        """The note for a message that may have come before. A repeat that is recognised is not stored, nor its note."""
+        is_in_group = self._context.share.is_contested
+        if message.is_redelivered and (is_in_group or not publisher_id(message)):
+            return SENT_AGAIN
+        return RETAINED_AGAIN if message.is_retained and (is_in_group or self._record.losses.session_lost_at) else ""
+
+    def report_wait(self, reason: str, /) -> None:
+        self._wait = reason
+        self._report()
 
     async def acknowledge(self, items: Sequence[Item], /) -> None:
         if items and self._freed_series != (series := self._record.series):
@@ -209,32 +226,34 @@ class Session(BrokerSession[Item]):
                 try:
                     await self._context.save_checkpoint(checkpoint)
                 except StoreError as error:
-                    self._context.health("degraded", f"nothing is read until the store works again: {error}")
-                    self._warning_ends = self._warning_ends or self._context.clock.now()
+                    self._store_fault = f"nothing is read until the store works again: {error}"
+                    self._report()
                     await self._context.clock.sleep(1.0)
                 else:
                     self._saved = checkpoint
-                    return
+                    break
+            if self._store_fault:
+                self._store_fault = ""
+                self._report()
 
-    def warn(self, text: str) -> None:
-        self._warning_ends = self._context.clock.now() + WARNING_S
-        self._context.health("degraded", text)
+    def _report(self) -> None:
+        now = self._context.clock.now()
+        warning = self._warning if now < self._warning_ends else ""
+        texts = [self._store_fault, self._wait, warning, *self._record.losses.problems(now), self._lasting_warning]
+        if (problems := "; ".join(filter(None, texts))) != self._reported:
+            self._reported = problems
+            self._context.health("degraded" if problems else "up", problems)
 
     async def maintain(self, warning: str) -> None:
         """Subscribes, and then ends each warning after its time. A failure ends the connection."""
-        if warning:
-            self.warn(warning)
+        self._warning, self._warning_ends = warning, self._context.clock.now() + WARNING_S
+        self._report()
         try:
-            async with asyncio.timeout(SUBSCRIBE_TIMEOUT_S):
-                await self._subscribe()
-        except TimeoutError:
-            self._client.abort(Unavailable(f"{self._options.url} does not answer the subscription", code="D481"))
+            await self._subscribe()
         except DeliveryError as error:
             self._client.abort(error)
         while self.lost is None:
-            if self._warning_ends is not None and self._warning_ends <= self._context.clock.now():
-                self._warning_ends = None
-                self._context.health("degraded" if self._lasting_warning else "up", self._lasting_warning)
+            self._report()
             await asyncio.wait([self._client.ended], timeout=10.0)
 
     async def _subscribe(self) -> None:
@@ -254,9 +273,7 @@ class Session(BrokerSession[Item]):
                 record.filters = wanted
                 record.live_filters = [name for name in record.live_filters if name in wanted]
                 await self.save_record()
-        if problems:
-            self._lasting_warning = "; ".join(problems)
-            self._context.health("degraded", self._lasting_warning)
+        self._lasting_warning = "; ".join(problems)
 
 
 class Connector:
@@ -282,12 +299,11 @@ class Connector:
         conflict, self._conflict = self._conflict, ""
         try:
             async with open_client(options, context, request, inbox.put) as client:
-                continues = known is not None and client.welcome.has_session
-                record = self._record = known if known and continues else Record(client=options.session_name)
+                record = self._record = known if known and client.welcome.has_session else self._new_record(known)
                 record.filters = list(dict.fromkeys([*record.filters, *options.filters]))
                 session = Session(options, context, client, inbox, record)
                 await session.save_record()
-                warnings = [conflict, "" if continues or known is None else SESSION_LOST, self._expiry_warning(client)]
+                warnings = [conflict, self._expiry_warning(client)]
                 task = asyncio.ensure_future(session.maintain("; ".join(filter(None, warnings))))
                 task.add_done_callback(lambda _: _abort_after_fault(client, task))
                 try:
@@ -303,6 +319,10 @@ class Connector:
             doubt = "" if error.reason else "probably "
             self._conflict = f'D931 {doubt}another client uses the client id "{options.client_id}"'
             raise Unavailable(f"{self._conflict}: {error}", code="D931") from error
+
+    def _new_record(self, lost: Record | None) -> Record:
+        losses = Losses() if lost is None else replace(lost.losses, session_lost_at=self._context.clock.now())
+        return Record(client=self._options.session_name, losses=losses)
 
     def _expiry_warning(self, client: Client) -> str:
         granted = client.welcome.session_expiry_s

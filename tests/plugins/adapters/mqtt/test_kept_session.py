@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from itertools import count
 
 import pytest
-from esb_plugins.adapters.mqtt.kept_session import Identifier, Record
+from esb_plugins.adapters.mqtt.kept_session import Identifier, Losses, Record
 from esb_plugins.adapters.mqtt.packets import Received
 from esb_plugins.adapters.mqtt.topics import matches
 
@@ -45,6 +45,23 @@ def test_the_first_message_is_a_repeat_only_until_it_may_have_been_acknowledged(
 def test_a_message_without_the_flag_dup_is_never_a_repeat() -> None:
     record = Record(client="c")
     assert len({*connection(record, [], [1, 2, 3]), *connection(record, [], [2, 3])}) == 5
+
+
+@pytest.mark.parametrize(
+    ("later", "skipped"), [([301, 302, 313], 200 + 10 - 1), ([50_000], 49_898), ([1, 2, 9], 0), ([40, 42], 0)]
+)
+def test_each_gap_counts_once_the_broker_is_known_to_count_its_ids_up(later: list[int], skipped: int) -> None:
+    identifier = Identifier(Record(client="c"), resends_retained=False)
+    for packet_id in [*range(1, 102), *later]:
+        identifier.identify(Received(topic="a", body=b"1", packet_id=packet_id))
+    assert identifier.skipped_ids == skipped
+
+
+def test_gaps_are_added_up_and_shown_until_a_day_after_the_last_one() -> None:
+    losses = Losses().with_gap(1000, now=100_000).with_gap(30, now=150_000)
+    assert "1030 packet ids" in losses.problems(now=236_000)[0]
+    assert losses.problems(now=237_000) == []
+    assert losses.with_gap(5, now=237_000).skipped_ids == 5
 
 
 def counting(last: int, taken: set[int], is_first: bool) -> int:

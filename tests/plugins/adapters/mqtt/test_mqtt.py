@@ -165,6 +165,9 @@ async def test_messages_that_a_full_broker_has_dropped_are_reported(tmp_path: Pa
             await publish(mosquitto, "plant/a", b"next")
             await until(lambda: b"next" in doubles["erp"].bodies)
             assert f"D932 the broker has skipped {201 - len(doubles['erp'].bodies)} packet ids" in health(bus)
+            problem = health(bus)
+        async with running(tmp_path, source(mosquitto.url)) as (bus, _):
+            await until(lambda: health(bus) == problem)
 
 
 async def test_properties_and_the_content_type_pass_in_both_directions(mosquitto: Mosquitto, tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from support.waiting import until
 
 from esb import Busy, ConfigError, Delivery, MaybeSent, Share
 from esb.config.loader import load
+from esb.engine.store.journeys import read_journey
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -82,6 +83,48 @@ async def test_nothing_is_acknowledged_and_the_connection_stays_while_the_bus_is
             accept.answers.clear()
             await until(lambda: broker.acknowledged == [1])
     assert len(broker.writers) == 1
+
+
+@pytest.mark.slow
+async def test_no_time_limit_runs_while_a_full_bus_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The broker asks for a keep-alive of one second, and sends its backlog before it confirms the subscription."""
+    monkeypatch.setattr(source_module, "MAX_UNREAD", 1)
+    monkeypatch.setattr("esb_plugins.adapters.mqtt.client.SUBSCRIBE_TIMEOUT_S", 2.0)
+    accept, services = FakeAccept([Busy("full", retry_after=0.0)] * 10_000), FakeServices()
+    backlog = b"".join(packet(0x32, b"\0\1a" + n.to_bytes(2) + b"\0x") for n in range(1, 601))
+    async with scripted_broker(welcome=b"\1\0\3\x13\0\1", backlog=backlog) as broker:
+        options = options_of(SOURCE, url=broker.url, topic="#", client_id="esb")
+        async with SOURCE.open(options, make_context(services)) as opened, running_source(opened, accept):
+            await until(lambda: broker.pings >= 6)
+            assert services.healths[-1][1:] == ("degraded", "the source waits for room: full")
+            accept.answers.clear()
+            await until(lambda: len(broker.acknowledged) == 600 and services.healths[-1][1] == "up")
+    assert len(broker.writers) == 1
+
+
+async def test_the_journey_names_a_possible_repeat_and_a_property_that_is_left_out(tmp_path: Path) -> None:
+    async with scripted_broker() as broker, running(tmp_path, source(broker.url)) as (bus, doubles):
+        await broker.connection(1)
+        broker.send(1, b"doubt", again=True)
+        broker.send(2, b"known", again=True, extra=b"\x26\0\x0amessage-id\0\0017")
+        broker.send(3, b"new")
+        broker.send(4, b"cut", extra=b"\x26\0\1a\0\2b\n")
+        await until(lambda: len(doubles["erp"].taken) == 4)
+        traces = {}
+        for item in doubles["erp"].taken:
+            traces[item.body] = (await bus.store.query(read_journey, item.id.partition(".")[0])).trace
+    assert [body for body, trace in traces.items() if b"may be a repeat" in trace] == [b"doubt"]
+    assert [body for body, trace in traces.items() if b"is left out" in trace] == [b"cut"]
+
+
+async def test_a_retained_message_after_a_lost_session_may_be_a_repeat() -> None:
+    accept, context = FakeAccept(), make_context(FakeServices())
+    async with scripted_broker(welcome=b"\0\0\0", backlog=packet(0x33, b"\0\1a\0\1\0on")) as broker:
+        options = options_of(SOURCE, url=broker.url, topic="#", client_id="esb")
+        for start in (1, 2):
+            async with SOURCE.open(options, context) as opened, running_source(opened, accept):
+                await until(lambda start=start: len(broker.acknowledged) == start)
+    assert [list(item.incoming.notes) for item in accept.taken] == [[], [source_module.RETAINED_AGAIN]]
 
 
 async def test_a_flood_with_qos_0_is_read_in_portions_and_wholly(
