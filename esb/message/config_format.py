@@ -204,6 +204,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "sent without that header",
         "sent with `Content-Encoding: gzip`",
     ),
+    "stomp_without_body": Difference(
+        "Defaults",
+        "a JMS message with headers and without a body at a `stomp` source without `accept_empty`",
+        "an empty message; the content of an ObjectMessage may be lost",
+        "it stays at the broker",
+    ),
     "typed_times": Difference(
         "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"
     ),

@@ -37,7 +37,7 @@ KNOWN = {
     "soap": ("soap.md", "zeep, xmlsec"),
     "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, PgBouncer, ODBC with PostgreSQL and SQLite"),
     "sqs": ("sqs.md", "moto"),
-    "stomp": ("stomp.md", "ActiveMQ Artemis, its JMS client, stompman"),
+    "stomp": ("stomp.md", "ActiveMQ Artemis and Classic, their JMS clients, stompman"),
     "tcp": ("tcp.md", "socat"),
     "text": ("../formats/text.md", "curl"),
     "x12": ("../formats/edi.md", "pyx12, public sample files"),

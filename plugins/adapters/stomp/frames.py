@@ -17,6 +17,9 @@ _ESCAPE: Final = re.compile(r"\\[\\nrc]")
 _SPECIAL: Final = re.compile(r"[\\\n\r:]")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
 _HEARTBEATS: Final = re.compile(rb"[\r\n]*")
+_END_OF_TEXT: Final = re.compile(rb"\0\n++(?:(?:MESSAGE|RECEIPT|ERROR)\n|\Z|([A-Z]{1,7})\Z)")
+"""Classic sends a text without a length, also one with a NUL. It ends at NUL and LF, before nothing or the next frame.
+The group is a word that further bytes may make a command."""
 
 
 class Frame(Struct, frozen=True):
@@ -27,6 +30,11 @@ class Frame(Struct, frozen=True):
     body: bytes = b""
     is_too_large: bool = False
     repeats: Mapping[str, str] = {}
+
+
+def is_classic(server: str) -> bool:
+    """Whether the header `server` names ActiveMQ Classic."""
+    return server.startswith("ActiveMQ/")
 
 
 def encode(command: str, headers: Mapping[str, str], body: bytes = b"") -> bytes:
@@ -74,6 +82,8 @@ class FrameParser:
         self._head: Frame | None = None
         self._length: int | None = None
         self._searched = self._skipped = 0
+        self._ends_with_lf: bool | None = False
+        """None until the byte behind the first frame of Classic has shown it."""
 
     def feed(self, data: bytes) -> Iterator[Frame]:
         """Yields the frames that are complete now. Raises ValueError for bytes that are no frame."""
@@ -83,9 +93,13 @@ class FrameParser:
             body = b"" if is_too_large else bytes(self._bytes[:end])
             del self._bytes[: end + 1]
             self._head, self._searched, self._skipped = None, 0, 0
+            if head.command == "CONNECTED" and is_classic(head.headers.get("server", "")):
+                self._ends_with_lf = None
             yield Frame(head.command, head.headers, body, is_too_large, head.repeats)
 
     def _read_head(self) -> Frame | None:
+        if self._ends_with_lf is None and self._bytes:
+            self._ends_with_lf = self._bytes.startswith(b"\n")
         if heartbeats := _HEARTBEATS.match(self._bytes):
             del self._bytes[: heartbeats.end()]
         if self._bytes and not self._bytes[:1].isupper():
@@ -104,13 +118,26 @@ class FrameParser:
 
     def _find_end(self) -> int | None:
         """The place of the NUL behind the body; None while it has not arrived."""
+        if self._length is None and self._ends_with_lf and self._head and self._head.command == "MESSAGE":
+            return self._find_end_of_text()
         end = self._bytes.find(0, self._searched) if self._length is None else self._length - self._skipped
         if 0 <= end < len(self._bytes):
             if self._bytes[end]:
                 raise ValueError(f"a frame does not end after its content-length of {self._length}")
             return end
-        if self._skipped + len(self._bytes) > self._limit:
-            self._skipped += len(self._bytes)
-            self._bytes.clear()
-        self._searched = len(self._bytes)
+        self._pass_over(len(self._bytes))
         return None
+
+    def _find_end_of_text(self) -> int | None:
+        found = _END_OF_TEXT.search(self._bytes, self._searched)
+        if found is not None and not found[1]:
+            return found.start()
+        self._pass_over(max(0, len(self._bytes) - 1) if found is None else found.start())
+        return None
+
+    def _pass_over(self, size: int) -> None:
+        """The first `size` bytes belong to the body."""
+        self._searched = size
+        if self._skipped + size > self._limit:
+            self._skipped, self._searched = self._skipped + size, 0
+            del self._bytes[:size]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import re
 import sys
@@ -22,7 +23,6 @@ from esb_plugins.adapters.stomp.broker import (
     body_headers,
     choose_destination,
     is_artemis,
-    media_type_of,
     open_client,
     probe,
     reply_headers,
@@ -32,7 +32,9 @@ from esb_plugins.adapters.stomp.broker import (
     subscribe_headers,
 )
 from esb_plugins.adapters.stomp.client import Client
-from esb_plugins.adapters.stomp.frames import Frame
+from esb_plugins.adapters.stomp.content import CONVERSION, NO_BODY, Unreadable, find_media_type, lacks_body, restore
+from esb_plugins.adapters.stomp.frames import Frame, is_classic
+from esb_plugins.adapters.stomp.held import Checkpoint, Conversion, HeldMessages
 from esb_plugins.adapters.stomp.peers import source_peer
 
 from esb import (
@@ -57,6 +59,8 @@ from esb import (
 )
 
 MAX_BATCH: Final = 256
+REPORT_EVERY_S: Final = 2.0
+"""While it knows of held messages, an idle source reports them after this time."""
 WINDOW_BYTES_PER_MESSAGE: Final = 2000
 """Artemis counts `prefetch` in bytes. Its default of 10 kB would make each commit tiny."""
 _PROTOCOL_HEADERS: Final = frozenset(
@@ -65,6 +69,7 @@ _PROTOCOL_HEADERS: Final = frozenset(
         "receipt", "redelivered", "subscription", "timestamp",
     }
 )  # fmt: skip
+_EMPTY: Final = "stomp_without_body"
 _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
 _CHANGING_PREFIXES: Final = ("_", "JMSX")
@@ -150,6 +155,7 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
     selector: str | None = None
     prefetch: int = 500
     lag: bool = False
+    accept_empty: bool | None = None
 
     @property
     def label(self) -> str:
@@ -182,21 +188,50 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
 class StompSession(BrokerSession[Frame]):
     """A subscription. It refuses nothing, because Artemis deletes a message at a NACK."""
 
-    def __init__(self, client: Client, subscription: str, options: StompSource, context: Context) -> None:
+    def __init__(self, client: Client, options: StompSource, context: Context, conversion: Conversion) -> None:
         self._client = client
-        self._subscription = subscription
         self._options = options
         self._context = context
+        self._conversion = conversion
         self._label = f"{options.label} {options.subscription or ''}".rstrip()
+        self._is_converted = is_classic(client.server) and conversion.is_wanted
+        self._has_conversion_failed = False
+        self._subscription = ""
+        self._saved = Checkpoint()
+        self._held = HeldMessages({}, 0.0)
+        self._wait = self._reported = ""
+
+    async def subscribe(self, saved: Checkpoint) -> None:
+        options, context = self._options, self._context
+        self._saved, self._held = saved, HeldMessages(saved.held, context.clock.now())
+        self._conversion.is_wanted = False
+        headers = _subscription_headers(self._client, options) | (CONVERSION if self._is_converted else {})
+        async with setup_time_limit(options.url, context):
+            self._subscription = await self._client.subscribe(headers)
+        await self._save()
 
     async def fetch(self, limit: int, /) -> Sequence[Frame]:
-        return self._without_too_large(await self._client.receive(self._subscription, limit))
+        frames: list[Frame] = []
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPORT_EVERY_S if self._held else None):
+                frames = self._readable(await self._client.receive(self._subscription, limit))
+        if self._held or self._saved.held or self._reported:
+            self._held.expire(self._context.clock.now())
+            self._report()
+            await self._save()
+        return frames
+
+    def report_wait(self, reason: str, /) -> None:
+        self._wait = reason
+        self._report()
 
     def to_incoming(self, item: Frame, /) -> Incoming:
         """A message of another esb is known by its delivery id, so that a repeated send is a duplicate too."""
         headers, digest = item.headers, hashlib.sha256(item.body).digest()
         name = stable_id(self._client, headers)
         own = {key: value for key, value in headers.items() if key not in _PROTOCOL_HEADERS}
+        if self._is_converted and CONVERSION.items() <= own.items():
+            del own["transformation"]
         # The time is needed because a broker that has lost its data counts from the beginning again.
         known_as = name and f"{name}/{headers.get('timestamp', '')}"
         if sent_id := own.get(ID_HEADER):
@@ -206,7 +241,7 @@ class StompSession(BrokerSession[Frame]):
             headers=own | {key: item.repeats[key] for key in _ALSO_PROPERTIES if key in item.repeats},
             about=_about(headers, name),
             source_id=f"{self._label}/{known_as}/{digest.hex()}" if known_as else None,
-            media_type=media_type_of(item),
+            media_type=find_media_type(item, self._client.server),
             sha256=digest,
         )
 
@@ -220,19 +255,66 @@ class StompSession(BrokerSession[Frame]):
     async def rescue(self, waiting: Sequence[Frame], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
         """Artemis moves a message to its dead letter queue after ten deliveries, and each connection is one. So at the
         second loss the messages are stored before the next connection, where they are recognised."""
-        frames = [*waiting, *self._without_too_large(self._client.take(self._subscription, sys.maxsize))]
+        frames = [*waiting, *self._readable(self._client.take(self._subscription, sys.maxsize))]
         if any(frame.headers.get("redelivered") == "true" for frame in frames):
             for message in map(self.to_incoming, frames):
                 if message.source_id is not None:
                     await store(message)
 
-    def _without_too_large(self, frames: list[Frame]) -> list[Frame]:
+    def _readable(self, frames: list[Frame]) -> list[Frame]:
+        """The frames that have their content. The others are held: they stay at the broker, unacknowledged."""
+        readable: list[Frame] = []
         for frame in frames:
-            if frame.is_too_large:
-                name = one_line(stable_id(self._client, frame.headers), 100)
-                problem = f"the message {name} is larger than max_body ({self._options.max_body} bytes)"
-                self._context.health("degraded", f"{self._options.label}: {problem}, and stays at the broker")
-        return [frame for frame in frames if not frame.is_too_large]
+            if self._conversion.is_wanted:  # the next connection gets the rest, in its order
+                break
+            try:
+                restored = restore(frame, self._client.server, self._options.max_body)
+                if lacks_body(restored):
+                    self._check_empty(restored)
+            except Unreadable as error:
+                if self._client.ended is None:  # else the next connection decides
+                    self._held.add(self._name_of(frame), str(error))
+            else:
+                readable.append(restored)
+                if self._held:
+                    self._held.remove(self._name_of(frame))
+        return readable
+
+    def _check_empty(self, frame: Frame) -> None:
+        """Raises Unreadable unless a frame without a body counts as an empty message."""
+        options, conversion = self._options, self._conversion
+        if is_classic(self._client.server) and not self._is_converted:
+            if not self._has_conversion_failed and conversion.try_for(self._name_of(frame), self._context.clock.now()):
+                self._client.abort("esb connects again, to ask for the content of a message without a body")
+            else:
+                self._has_conversion_failed = True
+            raise Unreadable("has no body, and the broker closes the connection when it is asked to convert objects")
+        if options.accept_empty is None and _has_own_headers(frame) and not self._context.config_format.applies(_EMPTY):
+            self._context.config_format.note(_EMPTY, options.queue or options.topic or "")
+        elif not options.accept_empty:
+            raise Unreadable(NO_BODY)
+
+    def _name_of(self, frame: Frame) -> str:
+        return one_line(stable_id(self._client, frame.headers), 100)
+
+    def _report(self) -> None:
+        problems = "; ".join(filter(None, [self._wait, *self._held.problems()]))
+        if problems != self._reported:
+            self._reported = problems
+            self._context.health("degraded" if problems else "up", problems and f"{self._options.label}: {problems}")
+
+    async def _save(self) -> None:
+        checkpoint = Checkpoint(*_definition(self._options), held=self._held.to_saved())
+        if checkpoint != self._saved:
+            with suppress(StoreError):  # a full store is reported when the first message waits
+                await self._context.save_checkpoint(msgspec.json.encode(checkpoint))
+                self._saved = checkpoint
+
+
+def _has_own_headers(frame: Frame) -> bool:
+    """Whether the sender has set a header, so that the message says something without a body."""
+    names = (frame.headers.keys() - _PROTOCOL_HEADERS - CONVERSION.keys()) | frame.repeats.keys()
+    return any(not name.startswith(_CHANGING_PREFIXES) for name in names)
 
 
 def _about(headers: Mapping[str, str], message_id: str) -> dict[str, object]:
@@ -269,33 +351,30 @@ def _subscription_headers(client: Client, options: StompSource) -> dict[str, str
     return {name: value for name, value in headers.items() if value}
 
 
-def _definition(options: StompSource) -> list[str]:
-    return [f"{options.url} {options.own_id}.{options.subscription}", options.topic or "", options.selector or ""]
+def _definition(options: StompSource) -> tuple[str, str, str]:
+    if not options.subscription:
+        return "", "", ""
+    return f"{options.url} {options.own_id}.{options.subscription}", options.topic or "", options.selector or ""
 
 
-async def _refuse_changed_subscription(options: StompSource, context: Context) -> None:
+def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> None:
     """With another topic or selector Artemis keeps the old one without a word, and Classic deletes the messages that
     wait. Raises Unavailable."""
-    saved, wanted = await context.checkpoint(), _definition(options)
-    with suppress(msgspec.DecodeError):  # the checkpoint of another kind of source
-        made = msgspec.json.decode(saved or b"", type=tuple[str, str, str])
-        if made[0] == wanted[0] and list(made) != wanted:
-            problem = f'"{options.subscription}" was subscribed to "{made[1]}" with the selector "{made[2]}"'
-            raise Unavailable(f"{problem}; give the changed subscription a new name (D943)", code="D943")
+    name, topic, selector = _definition(options)
+    if saved.subscription == name and (saved.topic, saved.selector) != (topic, selector):
+        problem = f'"{options.subscription}" was subscribed to "{saved.topic}" with the selector "{saved.selector}"'
+        raise Unavailable(f"{problem}; give the changed subscription a new name (D943)", code="D943")
 
 
 @asynccontextmanager
-async def _open_session(options: StompSource, context: Context) -> AsyncIterator[StompSession]:
+async def _open_session(options: StompSource, context: Context, conversion: Conversion) -> AsyncIterator[StompSession]:
     """Never unsubscribes: that would end a durable subscription."""
-    if options.subscription:
-        await _refuse_changed_subscription(options, context)
+    saved = Checkpoint.of(await context.checkpoint())
+    _refuse_changed_subscription(options, saved)
     async with open_client(options, context, options.own_id) as client:
-        async with setup_time_limit(options.url, context):
-            subscription = await client.subscribe(_subscription_headers(client, options))
-        if options.subscription:
-            with suppress(StoreError):  # a full store is reported when the first message waits
-                await context.save_checkpoint(msgspec.json.encode(_definition(options)))
-        yield StompSession(client, subscription, options, context)
+        session = StompSession(client, options, context, conversion)
+        await session.subscribe(saved)
+        yield session
 
 
 class StompConsumer:
@@ -311,7 +390,8 @@ class StompConsumer:
         async with aclosing(shared_client(options, context)) as sender:
             if not (context.reply or " after stored").endswith(" after stored"):
                 accept = ReplyingAccept(accept, sender, options, context)
-            await Consumer(context, partial(_open_session, options, context), options.label, batch).run(accept)
+            connect = partial(_open_session, options, context, Conversion())
+            await Consumer(context, connect, options.label, batch).run(accept)
 
 
 @asynccontextmanager

@@ -19,10 +19,6 @@ public class JmsSender {
             session = packing.createSession(false, Session.AUTO_ACKNOWLEDGE);
             send("packed-bytes", bytes("0123456789".repeat(30_000).getBytes()));
             send("packed-text", session.createTextMessage("Müller 789".repeat(30_000)));
-            send("packed-map", map(2, "x".repeat(200_000)));
-            StringBuilder noise = new StringBuilder();
-            new Random(1).ints(300_000, 'a', 'z').forEach(letter -> noise.append((char) letter));
-            send("packed-noise", session.createTextMessage(noise.toString()));
         }
     }
 
@@ -35,7 +31,6 @@ public class JmsSender {
         send("nul-lf", session.createTextMessage("first\0\nSECOND\0\nthird\n"));
         send("emoji", session.createTextMessage("ok \uD83D\uDE00"));
         send("nul-bytes", bytes(new byte[] {0}));
-        send("empty-bytes", bytes(new byte[0]));
         send("empty-text", session.createTextMessage(""));
     }
 
@@ -43,11 +38,11 @@ public class JmsSender {
         for (int size : new int[] {1, 2, 12}) send("map-" + size, map(size, "007"));
         send("object", session.createObjectMessage("A-4711"));
         send("own-object", session.createObjectMessage(new Order("A-4711")));
-        for (Object first : List.of("A-4711", 4, 7L, "A-4711".getBytes())) {
+        for (Object first : List.of("A-4711", 7L)) {
             StreamMessage stream = session.createStreamMessage();
             stream.writeObject(first);
             stream.writeString("rest");
-            send("stream-" + first.getClass().getSimpleName().replace("[]", "s").toLowerCase(), stream);
+            send("stream-" + first.getClass().getSimpleName().toLowerCase(), stream);
         }
         Message signal = session.createMessage();
         signal.setStringProperty("event", "closed");

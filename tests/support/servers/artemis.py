@@ -106,7 +106,9 @@ class Artemis:
         (source := self._folder / SENDER.name).write_text(text)
         url = f"tcp://127.0.0.1:{self.port}"
         arguments = (url, f"{url}?compressLargeMessage=true", USER, PASSWORD)
-        subprocess.run([*JAVA, "-Dfile.encoding=UTF-8", "-cp", f"{HOME}/lib/*", source, *arguments], timeout=300, check=True)
+        subprocess.run(
+            [*JAVA, "-Dfile.encoding=UTF-8", "-cp", f"{HOME}/lib/*", source, *arguments], timeout=300, check=True
+        )
 
     def _command(self, *words: str) -> list[str]:
         places = {

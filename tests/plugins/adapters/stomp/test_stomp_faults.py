@@ -340,6 +340,21 @@ async def test_a_broker_that_ignores_the_prefetch_is_not_read_without_end(broker
         await until(lambda: len(broker.acknowledged()) == 200)
 
 
+@pytest.mark.slow
+async def test_the_time_in_which_a_full_bus_does_not_read_is_no_silence_of_the_broker(broker, services, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.stomp.client.MAX_UNREAD_BYTES", 0)
+    broker.connected["heart-beat"] = "250,10"
+    accept = FakeAccept([Busy("full", retry_after=0)] * 100_000)
+    async with reading(broker, services, accept, heartbeat="10ms", prefetch=2):
+        for number in range(9):
+            await broker.deliver(str(number))
+        await until(lambda: broker.heartbeats > 150)
+        assert services.healths[-1][1:] == ("degraded", "queue q: the source waits for room: full")
+        assert len(broker.got("CONNECT")) == 1
+        accept.answers.clear()
+        await until(lambda: len(broker.acknowledged()) == 9 and services.healths[-1][1] == "up")
+
+
 async def test_a_request_is_acknowledged_only_after_the_broker_has_its_reply(broker, services):
     broker.replies["SEND"] = lambda frame: broker.last(b"")
     accept = FakeAccept([Accepted(id="a", reply=Reply(body=b"42"))] * 2)
