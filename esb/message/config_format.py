@@ -219,6 +219,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "hashes, which may repeat",
         "1, 2, 3 and so on, as with `counter = true`",
     ),
+    "text around armor": Difference(
+        "Defaults",
+        "a line such as `Regards` before or behind an armored OpenPGP message, in a step without `drop_unsigned`",
+        "is dropped",
+        "the body is refused",
+    ),
     "encoding of an object": Difference(
         "Defaults",
         "an object of the source `s3` with `Content-Encoding: gzip`, in a route without `read`",

@@ -11,12 +11,14 @@ import binascii
 import hashlib
 import mimetypes
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from email.utils import formatdate
 from typing import Final
 from urllib.parse import quote
 
 from esb_plugins.adapters.mail.addresses import Address, count_entries, parse_addresses
+from esb_plugins.adapters.mail.content_ids import content_id, shown_names, with_content_ids
 from esb_plugins.adapters.mail.options import SmtpTarget
 from msgspec import Struct
 
@@ -30,23 +32,32 @@ _WORD_BYTES: Final = 39
 """Bytes in one encoded word, so that its line stays within the 76 characters of RFC 2047."""
 _NEEDS_NO_ENCODING: Final = re.compile(r"(?!.*=\?)[ -~]{0,900}")
 _MEDIA_TYPE: Final = re.compile(r"(?!multipart/|message/)[a-z0-9.+_-]{1,100}/[a-z0-9.+_-]{1,100}")
+_DECLARED: Final = re.compile(r"""\A(\ufeff?<\?xml\s[^>]{0,100}?encoding\s*=\s*["'])(?!(?i:utf-8))[\w.-]+""")
 _ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": "Reply-To"}
 
 
 class Mail(Struct, frozen=True):
-    """`sender` and `recipients` belong to the envelope."""
+    """`sender` and `recipients` belong to the envelope. `lacking` has the names that the HTML shows in vain."""
 
     sender: str
     recipients: list[str]
     message_id: str
     content: bytes
+    lacking: Sequence[str] = ()
+
+
+class File(Struct, frozen=True):
+    name: str
+    media: ContentType
+    content: bytes
 
 
 class Composer:
-    """Makes the mails of one target."""
+    """Makes the mails of one target. `files` has the content of each `file` in its `attachments`."""
 
-    def __init__(self, options: SmtpTarget, id_header: str | None) -> None:
+    def __init__(self, options: SmtpTarget, id_header: str | None, files: Mapping[str, bytes]) -> None:
         self._options = options
+        self._files = files
         self._id_header = id_header
         self._most = {
             name: None if options.address_lists and name != "from_" else count_entries(text)
@@ -56,6 +67,14 @@ class Composer:
     @property
     def uses_body(self) -> bool:
         return self._options.attachment is not None or (self._options.text is None and self._options.html is None)
+
+    def size(self, delivery: Delivery) -> int:
+        """About the bytes of the body and the attachments."""
+        size = delivery.size if self.uses_body else 0
+        for number, item in enumerate(self._options.attachments):
+            text, encoded = (delivery.values.get(f"attachments.{number}.{key}", "") for key in ("text", "base64"))
+            size += len(self._files.get(item.file or "", text)) + len(encoded) * 3 // 4
+        return size
 
     def compose(self, delivery: Delivery, body: bytes) -> Mail:
         """Raises ValueError for a value that cannot be used in a mail."""
@@ -73,7 +92,8 @@ class Composer:
         }
         headers |= {"Date": formatdate(delivery.created, usegmt=True), "Message-ID": message_id}
         head = "".join(f"{name}: {value}\r\n" for name, value in (headers | self._text_headers(delivery)).items())
-        return Mail(sender, list(dict.fromkeys(recipients)), message_id, head.encode() + self._content(delivery, body))
+        content, lacking = self._content(delivery, body)
+        return Mail(sender, list(dict.fromkeys(recipients)), message_id, head.encode() + content, lacking)
 
     def _addresses(self, name: str, delivery: Delivery) -> list[Address]:
         try:
@@ -93,16 +113,58 @@ class Composer:
             for name, text in headers.items()
         }
 
-    def _content(self, delivery: Delivery, body: bytes) -> bytes:
-        values, media = delivery.values, ContentType.parse(delivery.media_type)
+    def _content(self, delivery: Delivery, body: bytes) -> tuple[bytes, list[str]]:
+        """The parts of the mail, and the names that its HTML shows in vain."""
         boundary = "=_" + hashlib.sha256(delivery.id.encode()).hexdigest()[:24]  # no transfer encoding writes "=_"
-        texts = [_text(values[name], kind) for name, kind in (("text", "plain"), ("html", "html")) if name in values]
-        if len(texts) == 2:
-            texts = [_multipart("alternative", f"{boundary}a", texts)]
+        texts, files = _texts(delivery, body), list(self._attachments(delivery, body))
+        shown = shown_names(texts.get("html", ""))
+        pictures = {file.name: file for file in files if file.name in shown}
+        forms = [_text(texts["plain"], "plain")] if "plain" in texts else []
+        if "html" in texts:
+            html = _text(with_content_ids(texts["html"], pictures), "html")
+            related = [html, *(_attachment(file, is_shown=True) for file in pictures.values())]
+            forms.append(_multipart('related; type="text/html"', f"{boundary}r", related) if pictures else html)
+        content = _multipart("alternative", f"{boundary}a", forms) if len(forms) == 2 else forms[0]
+        if others := [_attachment(file) for file in files if pictures.get(file.name) is not file]:
+            content = _multipart("mixed", f"{boundary}m", [content, *others])
+        return content, [name for name in shown if name not in pictures]
+
+    def _attachments(self, delivery: Delivery, body: bytes) -> Iterator[File]:
+        values, unknown = delivery.values, ContentType.parse("")
         if "attachment" in values:
-            file = _attachment(values["attachment"], media, body)
-            return _multipart("mixed", f"{boundary}m", [*(texts or [_text("", "plain")]), file])
-        return texts[0] if texts else _text(_body_text(body, media), "html" if media.name == "text/html" else "plain")
+            yield File(values["attachment"], ContentType.parse(delivery.media_type), body)
+        for number, item in enumerate(self._options.attachments):
+            name = values.get(f"attachments.{number}.name", item.default_name)
+            if item.file is not None:
+                yield File(name, unknown, self._files[item.file])
+            elif item.text is not None:
+                yield _text_file(name, values[f"attachments.{number}.text"])
+            else:
+                yield File(name, unknown, _decoded(name, values[f"attachments.{number}.base64"]))
+
+
+def _texts(delivery: Delivery, body: bytes) -> dict[str, str]:
+    """The forms of the text by their subtypes; one at least."""
+    values, media = delivery.values, ContentType.parse(delivery.media_type)
+    texts = {kind: values[name] for name, kind in (("text", "plain"), ("html", "html")) if name in values}
+    if texts or "attachment" in values:
+        return texts or {"plain": ""}
+    return {"html" if media.name == "text/html" else "plain": _body_text(body, media)}
+
+
+def _text_file(name: str, text: str) -> File:
+    """The file is in UTF-8, so an XML declaration must not name another encoding."""
+    if not text:
+        raise ValueError(f"the attachment {name} is empty")
+    kind = mimetypes.guess_type(name)[0] or "text/plain"
+    return File(name, ContentType.parse(f"{kind}; charset=utf-8"), _DECLARED.sub(r"\1UTF-8", text).encode())
+
+
+def _decoded(name: str, text: str) -> bytes:
+    with suppress(ValueError):
+        if content := base64.b64decode("".join(text.split()), validate=True):
+            return content
+    raise ValueError(f"the attachment {name} is empty, or is not in Base64")
 
 
 def _limited(text: str) -> str:
@@ -146,16 +208,20 @@ def _text(text: str, kind: str) -> bytes:
     return head.encode() + lines + (b"=\r\n" if lines and not lines.endswith(b"\n") else b"")
 
 
-def _attachment(name: str, media: ContentType, body: bytes) -> bytes:
+def _attachment(part: File, *, is_shown: bool = False) -> bytes:
+    name, media, body = part.name, part.media, part.content
     if not 0 < len(name.encode()) <= MAX_NAME_BYTES:
         raise ValueError(f"the name of the attachment is empty, or has over {MAX_NAME_BYTES} bytes")
-    kind = media.name or mimetypes.guess_type(name)[0] or ""
+    is_untyped = not media.name or (is_shown and media.name == "application/octet-stream")
+    kind = (mimetypes.guess_type(name)[0] or "") if is_untyped else media.name
     kind = kind if _MEDIA_TYPE.fullmatch(kind) else "application/octet-stream"
     charset = f"; charset={media.charset}" if re.fullmatch(r"[A-Za-z0-9_-]{1,40}", media.charset) else ""
     file = (
         f"filename={quoted(name)}" if _NEEDS_NO_ENCODING.fullmatch(name) else f"filename*=utf-8''{quote(name, safe='')}"
     )
-    head = f"Content-Type: {kind}{charset}\r\nContent-Disposition: attachment;\r\n {file}\r\n"
+    disposition = "inline" if is_shown and kind.startswith("image/") else "attachment"
+    head = f"Content-Type: {kind}{charset}\r\nContent-Disposition: {disposition};\r\n {file}\r\n"
+    head += f"Content-ID: <{content_id(name)}>\r\n" if is_shown else ""
     chunks = (body[at : at + _CHUNK_BYTES] for at in range(0, len(body), _CHUNK_BYTES))
     lines = (base64.encodebytes(chunk).replace(b"\n", b"\r\n") for chunk in chunks)
     return b"".join([f"{head}Content-Transfer-Encoding: base64\r\n\r\n".encode(), *lines])

@@ -29,6 +29,7 @@ _FORWARDED: Final = ("message/rfc822", "message/global", "message/news")
 _SMIME: Final = ("application/pkcs7-mime", "application/x-pkcs7-mime")
 _TNEF: Final = (tnef.KIND, "application/vnd.ms-tnef")
 _UNVERIFIED: Final = "it is a signature, which esb does not verify"
+_SHOWN: Final = "it is a picture that the HTML text shows"
 _HEADER: Final = re.compile(rb"(?:\xef\xbb\xbf)?(?:From |[A-Za-z][\w-]*:)")
 _REFERENCE: Final = re.compile(r"""(?i)cid:([^\s"'<>)]+)|\bsrc\s*=\s*["']?(?!cid:)([^\s"'<>]+)""")
 
@@ -159,7 +160,7 @@ class _Walk:
         """The entries within a part; none when it is an ordinary attachment."""
         name = part.name.lower()
         if part.kind in _FORWARDED:
-            return self._forwarded(part, depth)
+            return self._forwarded(part, parent, depth)
         if name == "smime.p7m" or (part.kind in _SMIME and not (name and parent)):
             return self._signed(part, depth)
         try:
@@ -189,7 +190,7 @@ class _Walk:
             raise DecodeError("the parts of the mail are nested too deep", code="M214")
         return payload(part)
 
-    def _forwarded(self, part: Part, depth: int) -> list[Entry]:
+    def _forwarded(self, part: Part, parent: str, depth: int) -> list[Entry]:
         """Some programs declare Base64 for a forwarded mail, and only some of them apply it."""
         if part.encoding != "quoted-printable" and _HEADER.match(part.body):
             part = replace(part, headers={**part.headers, "content-transfer-encoding": ""})
@@ -201,7 +202,15 @@ class _Walk:
         if part.name and not mail.headers and not is_taken:  # no mail, such as Outlook's .msg
             return [self._file(part)]
         inner = _as_forwarded(self.entries(mail, "", depth))
-        return [self._file(whole), *(entry for entry in inner if not entry.reason)] if is_taken else inner
+        if is_taken:
+            return [self._file(whole), *(entry for entry in inner if not entry.reason)]
+        is_attached_mail = parent != "multipart/report" and part.name.lower() != "smime.p7m"
+        return self._whole_unless_taken(whole, inner) if is_attached_mail else inner
+
+    def _whole_unless_taken(self, mail: Part, inner: list[Entry]) -> list[Entry]:
+        """An attached mail of which no part is taken is an attachment itself, if its name fits."""
+        whole = self._file(mail)
+        return inner if whole.reason or any(not entry.reason for entry in inner) else [whole]
 
     def _saved_mail(self, part: Part, depth: int) -> list[Entry]:
         data = self._open(part)
@@ -212,9 +221,17 @@ class _Walk:
         data = self._open(part)
         if not tnef.is_tnef(data):
             return []
-        inner = [entry for file in tnef.attachments(data) for entry in self.entries(file, part.kind, depth)]
+        inner = [entry for file in tnef.attachments(data) for entry in self._in_winmail(file, part.kind, depth)]
         reason = "it is Outlook's formatted text; attachments in it are listed by their own names"
         return [*_as_forwarded(inner), Entry(replace(part, name=part.name or "winmail.dat"), reason=reason)]
+
+    def _in_winmail(self, file: Part, parent: str, depth: int) -> list[Entry]:
+        entries = self.entries(file, parent, depth)
+        if not file.is_attached:
+            return [Entry(file, reason=_SHOWN)]
+        if file.kind == tnef.KIND:
+            return self._whole_unless_taken(replace(file, name=f"{file.name or 'mail'}.tnef"), entries)
+        return entries
 
     def _signed(self, part: Part, depth: int) -> list[Entry]:
         """A signed file, such as an invoice, is an ordinary attachment: its content has no headers."""
@@ -273,8 +290,7 @@ def _without_pictures(entries: list[Entry], groups: list[list[Entry]]) -> list[E
         if entry.part.kind == "text/html" and not entry.is_file:
             shown |= _references(entry.part)
     pictures = {id(group[0]) for group in groups if len(group) == 1 and _is_shown(group[0].part, shown)}
-    reason = "it is a picture that the HTML text shows"
-    return [Entry(entry.part, reason=reason) if id(entry) in pictures else entry for entry in entries]
+    return [Entry(entry.part, reason=_SHOWN) if id(entry) in pictures else entry for entry in entries]
 
 
 def _references(html: Part) -> set[str]:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
+from pathlib import PurePath
 from typing import Final, Literal
 from urllib.parse import unquote, urlsplit
 
 from esb_plugins.adapters.mail.addresses import count_entries, parse_addresses
+from esb_plugins.adapters.mail.content_ids import shown_names
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.unpacking import check_unpack, is_unpacked
 from msgspec import Struct, field
@@ -101,6 +103,27 @@ class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
         return "none" if is_unencrypted else "starttls"
 
 
+class Attachment(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """A further file of a mail. Its content is a `file` beside the configuration, a `text`, or bytes in `base64`."""
+
+    name: NameTemplate | None = None
+    file: str | None = None
+    text: Template | None = None
+    base64: Template | None = None
+
+    @property
+    def default_name(self) -> str:
+        return PurePath(self.file or "").name
+
+    def check(self) -> None:
+        """Raises OptionError."""
+        hint = 'write { file = "logo.png" }, or { name = "a.xml", text = "{body.xml}" }'
+        if [self.file, self.text, self.base64].count(None) != 2:
+            raise OptionError("attachments", "each attachment needs one of file, text and base64", hint)
+        if not (self.name or self.default_name):
+            raise OptionError("attachments", "an attachment has no name", hint)
+
+
 class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The body is the `attachment` of that name. Without `attachment`, `text` and `html` it is the text of the mail.
     `address_lists` allows a value of a message to be several addresses."""
@@ -115,6 +138,7 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
     text: Template | None = None
     html: HtmlTemplate | None = None
     attachment: NameTemplate | None = None
+    attachments: tuple[Attachment, ...] = ()
     headers: dict[str, HeaderTemplate] = {}
     address_lists: bool = False
     helo: str | None = None
@@ -140,6 +164,34 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
                 raise OptionError("headers", f'"{name}" is not a header that a target may set')
         if self.helo is not None and not re.fullmatch(r"[!-~]+", self.helo):
             raise OptionError("helo", f'"{self.helo}" is not a host name')
+        for attachment in self.attachments:
+            attachment.check()
+
+    def check_files(self, context: Context) -> None:
+        """Raises OptionError."""
+        self.check_login(context)
+        self.read_files(context)
+
+    def read_files(self, context: Context) -> Mapping[str, bytes]:
+        """The content of each `file` in `attachments`. Raises OptionError."""
+        contents = {}
+        for file in filter(None, (attachment.file for attachment in self.attachments)):
+            try:
+                if (path := context.resource(file)).stat().st_size > self.max_body:
+                    raise OptionError("attachments", f'"{file}" has over {self.max_body} (option max_body)')
+                contents[file] = path.read_bytes()
+            except OSError as error:
+                raise OptionError("attachments", f'"{file}" cannot be read: {error.strerror}', code="E121") from error
+        return contents
+
+    def warnings(self) -> Iterator[OptionError]:
+        """Names with `{CEL}` are known only at the delivery."""
+        names = [self.attachment or "", *(item.name or item.default_name for item in self.attachments)]
+        for name in () if "{" in "".join(names) else shown_names(self.html or ""):
+            if name not in names and "{" not in name:
+                hint = f'write attachments = [{{ file = "{name}" }}]'
+                text = f'the HTML shows "cid:{name}", and no attachment has that name'
+                yield OptionError("html", text, hint, code="W591")
 
 
 class MailContent(Struct, frozen=True):

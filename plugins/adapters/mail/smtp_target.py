@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import re
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -22,6 +23,7 @@ from esb import (
     MaybeSent,
     Receipt,
     Rejected,
+    Throttled,
     Tls,
     Unauthorized,
     Unavailable,
@@ -39,6 +41,11 @@ MAX_ENCODING: Final = 2
 QUIT_TIMEOUT_S: Final = 1.0
 _LOGIN_CODES: Final = (530, 534, 535, 538)
 """RFC 4954, 6."""
+_SENDER_QUOTA: Final = re.compile(
+    r"SubmissionQuotaExceeded|STOREDRV\.Submission\.Exception:QuotaExceeded|^5\.(1\.90|4\.5|7\.23[236])\b"
+)
+"""Microsoft 365 and Gmail answer 5xx when the account has used up its quota. The same mail is accepted later."""
+QUOTA_PAUSE_S: Final = 600.0
 _CLOSING: Final = 421
 _LOGGED_IN, _CHALLENGE, _SEND_CONTENT = 235, 334, 354
 
@@ -50,7 +57,7 @@ class MailSender:
         self._options = options
         self._context = context
         self._server = options.server()
-        self._composer = Composer(options, context.id_header)
+        self._composer = Composer(options, context.id_header, options.read_files(context))
         self._idle: list[SMTP] = []
         self._encoding = asyncio.Semaphore(MAX_ENCODING)
 
@@ -67,17 +74,21 @@ class MailSender:
             self._discard(client)
             raise
         self._idle.append(client)
-        return Receipt(note=_answer_text(answer))
+        lacking = f"; no attachment for cid:{one_line(', '.join(mail.lacking), 200)}" if mail.lacking else ""
+        return Receipt(note=_answer_text(answer) + lacking)
 
     async def _compose(self, delivery: Delivery) -> Mail:
         uses_body = self._composer.uses_body
         if uses_body and delivery.size > self._options.max_body:
             raise Rejected(f"the body has over {self._options.max_body} (option max_body)", code="D442")
+        if (size := self._composer.size(delivery)) > self._options.max_body:
+            raise Rejected(f"the attachments have over {self._options.max_body} (option max_body)", code="D442")
         try:
-            if not uses_body or delivery.size <= THREAD_BYTES:
+            if size <= THREAD_BYTES:
                 return self._composer.compose(delivery, await delivery.body() if uses_body else b"")
             async with self._encoding:
-                mail: Mail = await self._context.thread(self._composer.compose, delivery, await delivery.body())
+                body = await delivery.body() if uses_body else b""
+                mail: Mail = await self._context.thread(self._composer.compose, delivery, body)
         except ValueError as error:
             raise Rejected(f"no mail can be made of it: {error}", code="D442") from error
         return mail
@@ -128,10 +139,11 @@ class MailSender:
             raise MaybeSent(f"{self._server} gave no answer: {_reason(error)}", code="D453") from error
 
     def _refusal(self, subject: str, answer: SMTPResponse, evidence: str = "") -> DeliveryError:
+        text = f"{self._server} refused {subject}: {_answer_text(answer)}"
+        if answer.code >= 500 and _is_about_quota(answer, is_about_recipient=bool(evidence)):
+            return Throttled(text, after=QUOTA_PAUSE_S, evidence=evidence or _answer_text(answer))
         kind = Unauthorized if answer.code in _LOGIN_CODES else Rejected if answer.code >= 500 else Unavailable
-        return kind(
-            f"{self._server} refused {subject}: {_answer_text(answer)}", evidence=evidence or _answer_text(answer)
-        )
+        return kind(text, evidence=evidence or _answer_text(answer))
 
     async def _connect(self) -> SMTP:
         """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
@@ -241,6 +253,12 @@ async def _send_data(client: SMTP, content: bytes) -> SMTPResponse:
         if answer.code == 250:
             return answer
     raise SMTPResponseException(answer.code, answer.message)
+
+
+def _is_about_quota(answer: SMTPResponse, *, is_about_recipient: bool) -> bool:
+    """With 554 5.2.2 for the mail as a whole, the full mailbox is the sender's own."""
+    is_full = answer.code == 554 and answer.message.startswith("5.2.2") and not is_about_recipient
+    return is_full or bool(_SENDER_QUOTA.search(answer.message))
 
 
 def _is_accepted(answer: SMTPResponse) -> bool:

@@ -17,6 +17,8 @@ _ATTACHMENT_LEVEL: Final = 2
 _CODE_PAGE, _NEW_ATTACHMENT, _TITLE, _DATA, _PROPERTIES = 0x9007, 0x9002, 0x8010, 0x800F, 0x9005
 _OBJECT_DATA, _SHORT_NAME, _LONG_NAME, _MEDIA_TYPE, _DISPLAY_NAME = 0x3701, 0x3704, 0x3707, 0x370E, 0x3001
 _OBJECT, _STRING, _UNICODE, _BINARY, _MULTIPLE = 0x0D, 0x1E, 0x1F, 0x102, 0x1000
+_HIDDEN: Final = 0x7FFE
+_PICTURE_ENDINGS: Final = (".bmp", ".gif", ".jpeg", ".jpg", ".png", ".svg", ".webp")
 _FIXED_BYTES: Final = {1: 4, 2: 4, 3: 4, 4: 4, 5: 8, 6: 8, 7: 8, 0x0A: 4, 0x0B: 4, 0x14: 8, 0x40: 8, 0x48: 16}
 _GUID_BYTES: Final = 16
 
@@ -52,7 +54,7 @@ def is_tnef(data: bytes | memoryview) -> bool:
 
 def attachments(data: bytes | memoryview) -> Iterator[Part]:
     """An attached mail is a part of the kind `KIND`, and a link to a file one of the kind message/external-body.
-    Raises DecodeError."""
+    A picture that Outlook shows only within the text is not `is_attached`. Raises DecodeError."""
     charset, values = "", None
     try:
         for level, name, value in _attributes(memoryview(data)):
@@ -101,7 +103,7 @@ def _properties(data: memoryview) -> _Values:
             raise ValueError(f"a property has the unknown type {kind}")
         for _ in range(reader.number() if has_length or kind & _MULTIPLE else 1):
             value = reader.padded() if has_length else reader.take(_FIXED_BYTES[single])
-            if name in (_OBJECT_DATA, _SHORT_NAME, _LONG_NAME, _MEDIA_TYPE, _DISPLAY_NAME):
+            if name in (_OBJECT_DATA, _SHORT_NAME, _LONG_NAME, _MEDIA_TYPE, _DISPLAY_NAME, _HIDDEN):
                 found[name] = single, value
     return found
 
@@ -124,5 +126,7 @@ def _part(values: _Values, charset: str) -> Part:
         media = KIND if is_tnef(body) else ""
     elif media.startswith("multipart/"):  # a signed mail, with its headers
         media = "message/rfc822"
-    headers = {"content-type": media}
-    return Part(kind=media or "application/octet-stream", body=body, headers=headers, name=name, is_attached=True)
+    is_picture = media.startswith("image/") or name.lower().endswith(_PICTURE_ENDINGS)
+    is_shown = is_picture and _HIDDEN in values and any(values[_HIDDEN][1][:2])
+    headers, media = {"content-type": media}, media or "application/octet-stream"
+    return Part(kind=media, body=body, headers=headers, name=name, is_attached=not is_shown)

@@ -1,14 +1,14 @@
 """The steps `pgp_decrypt`, `pgp_verify`, `pgp_encrypt` and `pgp_sign`: OpenPGP by the program gpg.
 
 Begin with incoming.py and outgoing.py. keyring.py imports the keys into a home of gpg, and gnupg.py runs the program.
+armor.py and packets.py find the parts of a body that gpg leaves out.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager
-from functools import partial
 from typing import Any, Final
 
 from esb_plugins.steps.pgp import gnupg, incoming, outgoing
@@ -57,12 +57,27 @@ SzcTAP93w/VJ0h3HHbC4Sskrugt4czTRaUtr5eX+DLubO/N8agD/e3LbX0VZoTh+
 SAMPLE: Final = Sample(body=_BODY, files={"secrets/bank_key": _KEY})
 
 
+def _new_step(options: StepOptions, keyring: Keyring, context: Context) -> object:
+    if isinstance(options, EncryptOptions | SignOptions):
+        return outgoing.Wrap(options, keyring, context)
+    if isinstance(options, VerifyOptions) and options.signature is not None:
+        return incoming.VerifyDetached(options, keyring, context)
+    return incoming.Unwrap(options, keyring, context)
+
+
+def _effect(options: StepOptions) -> StepEffect:
+    if isinstance(options, EncryptOptions | SignOptions):
+        return StepEffect()
+    is_detached = isinstance(options, VerifyOptions) and options.signature is not None
+    return StepEffect(body="same" if is_detached else "unwrapped")
+
+
 @asynccontextmanager
-async def _open(make: Callable[..., Any], options: StepOptions, context: Context) -> AsyncIterator[Any]:
+async def _open(options: StepOptions, context: Context) -> AsyncIterator[Any]:
     check_options(options)
     keyring = Keyring(key_uses(options), context)
     try:
-        yield make(options, keyring, context)
+        yield _new_step(options, keyring, context)
     finally:
         await asyncio.to_thread(keyring.close)
 
@@ -73,19 +88,18 @@ def _warnings(options: StepOptions) -> Iterator[OptionError]:
 
 
 def _step(name: str, about: str, options: type[Any], example: str) -> Component[Any]:
-    is_incoming = options in (DecryptOptions, VerifyOptions)
     return Component(
         kind="step",
         name=name,
         about=about,
         options=options,
         main="key",
-        open=partial(_open, incoming.Unwrap if is_incoming else outgoing.Wrap),
+        open=_open,
         trusted=True,
         blocking=True,
         check=check_options,
         warnings=_warnings,
-        effect=lambda options: StepEffect(body="unwrapped" if is_incoming else "unknown"),
+        effect=_effect,
         sample=SAMPLE,
         example=f"do = [{{ {name} = {example} }}]",
     )

@@ -2,28 +2,20 @@
 
 from __future__ import annotations
 
-import bz2
+import base64
 import os
-import re
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from tempfile import TemporaryFile
+from contextlib import contextmanager, suppress
+from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, Final
 
-from esb_plugins.steps.pgp import verdict
+from esb_plugins.steps.pgp import packets, verdict
+from esb_plugins.steps.pgp.armor import Armor, read_armor
 from esb_plugins.steps.pgp.gnupg import GpgFault, Report
 from esb_plugins.steps.pgp.keyring import FAULT_CODE, Imported, Keyring
 from esb_plugins.steps.pgp.options import DecryptOptions, VerifyOptions
 
-from esb import Context, Decompressor, Message, MessageError, Parked, Size, file_of
-
-_COMPRESSED, _LITERAL, _CLEAR_TEXT = 8, 11, 63
-"""Types of packets. gpg puts the last one before a clear text, whose CRs it keeps."""
-_STORED, _BZIP2 = 0, 3
-_CHUNK_BYTES: Final = 262_144
-_TO_THE_END: Final = 1 << 62
-_LONE_CR: Final = re.compile(rb"\r[^\r\n]")
+from esb import Context, Message, MessageError, Parked, Size
 
 MAX_WHOLE_BYTES: Final = Size(256_000_000)
 """The default of `max_size` for a content that is held in memory. OpenPGP compresses, so a small body can be large."""
@@ -34,65 +26,13 @@ _BINARY_MODE: Final = "62"
 _NO_SPACE: Final = "the folder for temporary files is full; make room, or set TMPDIR"
 
 
-def has_lone_cr(packets: IO[bytes]) -> bool:
-    """Looks at the text in the packets of a message (RFC 4880, 4.2). gpg removes each CR from a body in text mode, also
-    one without LF, as between the segments of HL7. It has no option against that, and does not report it. Takes packets
-    that gpg has accepted, without armor and encryption. Raises ValueError for bad compressed data."""
-    last = b""
-    for chunk in _text(packets):
-        if _LONE_CR.search(last + chunk):
-            return True
-        last = chunk[-1:]
-    return False
-
-
-def _text(packets: IO[bytes]) -> Iterator[bytes]:
-    while tag := _number(packets):
-        kind, body = tag & 0x3F if tag & 0x40 else tag >> 2 & 0x0F, file_of(_body(packets, tag))
-        if kind == _COMPRESSED:
-            yield from _text(_decompressed(body))
-        elif kind == _LITERAL:
-            body.read(1)
-            body.read(_number(body) + 4)  # the name and the time
-            yield from _chunks(body)
-        if kind in (_COMPRESSED, _LITERAL, _CLEAR_TEXT):
-            return
-        deque(_chunks(body), 0)
-
-
-def _decompressed(body: IO[bytes]) -> IO[bytes]:
-    method = _number(body)
-    if method == _BZIP2:
-        return bz2.BZ2File(body)
-    return body if method == _STORED else file_of(Decompressor("deflate").unpack(_chunks(body)))
-
-
-def _body(packets: IO[bytes], tag: int) -> Iterator[bytes]:
-    if not tag & 0x40:  # the old format
-        yield from _chunks(packets, _TO_THE_END if tag & 3 == 3 else _number(packets, 1 << (tag & 3)))
-        return
-    while 224 <= (size := _number(packets)) < 255:  # partial lengths
-        yield from _chunks(packets, 1 << (size & 0x1F))
-    if size >= 192:
-        size = _number(packets, 4) if size == 255 else (size - 192) * 256 + _number(packets) + 192
-    yield from _chunks(packets, size)
-
-
-def _chunks(file: IO[bytes], size: int = _TO_THE_END) -> Iterator[bytes]:
-    while chunk := file.read(min(size, _CHUNK_BYTES)):
-        size -= len(chunk)
-        yield chunk
-
-
-def _number(file: IO[bytes], size: int = 1) -> int:
-    return int.from_bytes(file.read(size))
-
-
 class Unwrap:
     """Replaces a body by its content. That goes to a file without a name first: the signature stands at its end."""
 
     def __init__(self, options: DecryptOptions | VerifyOptions, keyring: Keyring, context: Context) -> None:
         self._max_size = options.max_size
+        self._drops_unsigned = options.drop_unsigned
+        self._context = context
         self._keyring = keyring
         self._secrets = {use.role: use.secret for use in keyring.uses}
         self.key_ends = keyring.ends
@@ -139,20 +79,35 @@ class Unwrap:
             if report.lacks_space:
                 raise GpgFault(_NO_SPACE)
             self._check(report, keys)
-            if report.lines("PLAINTEXT")[0][0] != _BINARY_MODE and self._joins_lines(source, keys, seconds):
-                text = "the OpenPGP body is in text mode, which drops its line ends (CR); have it sent in binary mode"
-                raise MessageError(text, code="M860", place="body")
+            self._check_nothing_is_left_out(source, report.lines("PLAINTEXT")[0][0] != _BINARY_MODE, keys, seconds)
 
-    def _joins_lines(self, source: IO[bytes], keys: Imported, seconds: float) -> bool:
-        with TemporaryFile() as unwrapped:
-            command = ["--unwrap", "--decrypt"] if "decrypt" in self._secrets else ["--dearmor"]
-            report = keys.home.run(command, source, unwrapped, keys.passphrase, seconds)
-            if report.lacks_space:
-                raise GpgFault(_NO_SPACE)
-            try:
-                return has_lone_cr(unwrapped)
-            except (ValueError, EOFError) as error:
-                raise MessageError(f"the OpenPGP body is damaged: {error}", code="M860", place="body") from error
+    def _check_nothing_is_left_out(self, source: IO[bytes], is_text: bool, keys: Imported, seconds: float) -> None:
+        source.seek(0)
+        is_binary = packets.is_binary(source.read(1))
+        source.seek(0)
+        if is_binary:
+            _check_packets(source, is_text)
+        else:
+            self._check_armor(armor := read_armor(source))
+            if not armor.is_clear:
+                _check_output(["--dearmor"], source, is_text, keys, seconds)
+        if "decrypt" in self._secrets:
+            _check_output(["--unwrap", "--decrypt"], source, is_text, keys, seconds)
+
+    def _check_armor(self, armor: Armor) -> None:
+        if armor.blocks > 1:
+            raise verdict.unreadable(packets.SEVERAL)
+        if armor.has_binary_around:
+            raise verdict.unreadable("it has binary data outside of the armored message")
+        if self._drops_unsigned:
+            return
+        hint = "drop_unsigned = true drops that"
+        if armor.lost_blanks:
+            raise verdict.unreadable(f"line {armor.lost_blanks} ends with white space, which is not signed; {hint}")
+        if armor.text_around:
+            if self._context.config_format.applies("text around armor"):
+                raise verdict.unreadable(f"line {armor.text_around} is outside of the OpenPGP message; {hint}")
+            self._context.config_format.note("text around armor", self._context.name)
 
     def _check(self, report: Report, keys: Imported) -> None:
         if "decrypt" in self._secrets:
@@ -163,3 +118,57 @@ class Unwrap:
             verdict.check_whole(report)
         if "verify" in self._secrets:
             verdict.check_signed(report, keys.fingerprints("verify"), self._secrets["verify"])
+
+
+def _check_output(command: Sequence[str], source: IO[bytes], is_text: bool, keys: Imported, seconds: float) -> None:
+    """Checks the packets that this command of gpg writes."""
+    with TemporaryFile() as output:
+        if keys.home.run(command, source, output, keys.passphrase, seconds).lacks_space:
+            raise GpgFault(_NO_SPACE)
+        _check_packets(output, is_text)
+
+
+def _check_packets(file: IO[bytes], is_text: bool) -> None:
+    try:
+        packets.check_packets(file, is_text=is_text)
+    except packets.LeftOut as error:
+        raise verdict.unreadable(str(error)) from error
+    except (ValueError, EOFError) as error:
+        raise verdict.unreadable(f"it is damaged: {error}") from error
+
+
+class VerifyDetached:
+    """Checks a body by a separate signature, and leaves it as it is."""
+
+    def __init__(self, options: VerifyOptions, keyring: Keyring, context: Context) -> None:
+        self._signature = context.expression(options.signature or "")
+        self._secret = options.key
+        self._keyring = keyring
+        self.key_ends = keyring.ends
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        """Raises MessageError or Parked."""
+        content, signature = message.written(), _signature_bytes(self._signature.evaluate(message))
+        with self._keyring.working(len(content)) as seconds:
+            keys = self._keyring.load()
+            with NamedTemporaryFile(dir=keys.home.folder) as file, TemporaryFile() as source, TemporaryFile() as output:
+                file.write(signature)
+                file.flush()
+                source.write(content)
+                arguments = ["--no-autostart", "--max-output=1", *keys.home.verify_options, "--verify", file.name, "-"]
+                report = keys.home.run(arguments, source, output, seconds=seconds)
+        verdict.check_detached(report)
+        verdict.check_signed(report, keys.fingerprints("verify"), self._secret)
+        return (message,)
+
+
+def _signature_bytes(value: object) -> bytes:
+    """Takes bytes, an armored text, or Base64. Raises MessageError."""
+    if isinstance(value, str):
+        with suppress(ValueError):
+            value = value.encode() if "-----BEGIN" in value else base64.b64decode("".join(value.split()), validate=True)
+    if not value:
+        raise verdict.untrusted("its separate signature is missing")
+    if not isinstance(value, bytes):
+        raise verdict.untrusted("its separate signature is neither bytes, nor armored, nor in Base64")
+    return value

@@ -5,7 +5,7 @@ from __future__ import annotations
 from esb_plugins.steps.pgp.keyring import KeyUse
 from msgspec import Struct
 
-from esb import OptionError, Secret, Size
+from esb import Expression, OptionError, Secret, Size
 
 
 class DecryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -16,13 +16,17 @@ class DecryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
     signed_by: Secret | None = None
     unsigned: bool = False
     max_size: Size | None = None
+    drop_unsigned: bool = False
 
 
 class VerifyOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is the public key of the sender."""
+    """`key` is the public key of the sender. `signature` gives a separate signature of the body. `drop_unsigned`: text
+    around the armor, and blanks at the line ends of a clear text, are no fault."""
 
     key: Secret
     max_size: Size | None = None
+    drop_unsigned: bool = False
+    signature: Expression | None = None
 
 
 class EncryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -35,11 +39,14 @@ class EncryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SignOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is our private key. `armor`: the result is text."""
+    """`key` is our private key. `armor`: the result is text. `detached`: the result is only the signature. `clear`: it
+    is the readable text with its signature."""
 
     key: Secret
     passphrase: Secret | None = None
     armor: bool = False
+    detached: bool = False
+    clear: bool = False
 
 
 StepOptions = DecryptOptions | VerifyOptions | EncryptOptions | SignOptions
@@ -66,3 +73,7 @@ def check_options(options: StepOptions) -> None:
         raise OptionError("unsigned", "unsigned = true checks no signature, and signed_by needs one", "remove one")
     if isinstance(options, EncryptOptions) and options.passphrase is not None and options.sign is None:
         raise OptionError("passphrase", "passphrase is for the key in sign", 'add sign = "secret:NAME", or remove it')
+    if isinstance(options, SignOptions) and options.detached and options.clear:
+        raise OptionError("clear", "a signature is either detached or in the clear text", "remove one")
+    if isinstance(options, VerifyOptions) and options.signature and (options.max_size or options.drop_unsigned):
+        raise OptionError("signature", "with signature, max_size and drop_unsigned have no effect", "leave them out")

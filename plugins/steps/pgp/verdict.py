@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Final
 
 from esb_plugins.steps.pgp.gnupg import GpgFault, Report
+from esb_plugins.steps.pgp.packets import SEVERAL
 
 from esb import MessageError
 
@@ -38,32 +39,38 @@ def check_decrypted(report: Report, secret: str) -> None:
         if receivers and len(report.lines("NO_SECKEY")) < len(receivers):
             raise GpgFault(f"the key in {secret} cannot decrypt: {report.error}")
         if receivers:
-            raise _unreadable(f"it is encrypted for the key {', '.join(receivers[:5])}, not for {secret}")
+            raise unreadable(f"it is encrypted for the key {', '.join(receivers[:5])}, not for {secret}")
         if "PLAINTEXT" in keywords or "NEED_PASSPHRASE_SYM" in keywords:
-            raise _unreadable("it is not encrypted for a key; a body that is only signed needs pgp_verify")
+            raise unreadable("it is not encrypted for a key; a body that is only signed needs pgp_verify")
     elif any(line[:1] == ["nomdc_with_legacy_cipher"] for line in report.lines("ERROR")) or any(
         line[:1] == ["0"] and line[2:3] in ([], ["0"]) for line in report.lines("DECRYPTION_INFO")
     ):
-        raise _unreadable("it has no integrity protection; ask the sender to switch on MDC")
+        raise unreadable("it has no integrity protection; ask the sender to switch on MDC")
     check_whole(report)
     if [word for word in keywords if word in ("BEGIN_DECRYPTION", "PLAINTEXT", "DECRYPTION_OKAY")] != [
         "BEGIN_DECRYPTION", "PLAINTEXT", "DECRYPTION_OKAY",
     ]:  # fmt: skip
-        raise _unreadable("a part of it is not encrypted")
+        raise unreadable("a part of it is not encrypted")
 
 
 def check_whole(report: Report) -> None:
     """Raises MessageError unless gpg has read exactly one message to its end."""
     contents = len(report.lines("PLAINTEXT"))
     if report.lines("NODATA") and not report.lines("PLAINTEXT", "ENC_TO"):
-        raise _unreadable("it is not an OpenPGP message")
+        raise unreadable("it is not an OpenPGP message")
     if contents > 1 or len(report.lines("BEGIN_DECRYPTION")) > 1:
-        raise _unreadable("it has several OpenPGP messages; each must be a file of its own")
+        raise unreadable(SEVERAL)
     # gpg also ends with an error after an unknown signature, and after trying our key for another hidden receiver.
     is_explained = report.code == 0 or report.lines("ERRSIG", *_REFUSED_SIGNATURES) or _HIDDEN in report.status
     damage = [line for line in report.lines(*_DAMAGE) if "gpg-exit" not in line]  # newer gpg repeats its exit code so
     if not contents or not is_explained or (damage and not report.lines("BADSIG")):
-        raise _unreadable(f"it is damaged or cut off: {report.error}")
+        raise unreadable(f"it is damaged or cut off: {report.error}")
+
+
+def check_detached(report: Report) -> None:
+    """Raises MessageError unless gpg has checked a separate signature. A signed message has its own content."""
+    if report.lines("PLAINTEXT", "ENC_TO", "NODATA", "UNEXPECTED") or not report.lines("NEWSIG", "ERRSIG"):
+        raise untrusted("its separate signature is damaged, or is no detached OpenPGP signature")
 
 
 def check_signed(report: Report, fingerprints: Collection[str], secret: str) -> None:
@@ -78,17 +85,17 @@ def check_signed(report: Report, fingerprints: Collection[str], secret: str) -> 
             is_good = keyword == "GOODSIG"
     for keyword, text in _REFUSED_SIGNATURES.items():
         if found := report.lines(keyword):
-            raise _untrusted(text.format(found[0][0]))
+            raise untrusted(text.format(found[0][0]))
     if any(line[5:6] != ["9"] for line in report.lines("ERRSIG")):  # 9: the key is unknown
-        raise _untrusted(f"its signature cannot be checked: {report.error}")
+        raise untrusted(f"its signature cannot be checked: {report.error}")
     if others:
-        raise _untrusted(f"it is signed by the key {', '.join(others[:5])}, not by {secret}")
-    raise _untrusted(f"it is not signed; it needs a signature by {secret}")
+        raise untrusted(f"it is signed by the key {', '.join(others[:5])}, not by {secret}")
+    raise untrusted(f"it is not signed; it needs a signature by {secret}")
 
 
-def _unreadable(reason: str) -> MessageError:
+def unreadable(reason: str) -> MessageError:
     return MessageError(f"the body cannot be read as OpenPGP: {reason}", code="M860", place="body")
 
 
-def _untrusted(reason: str) -> MessageError:
+def untrusted(reason: str) -> MessageError:
     return MessageError(f"the body is refused: {reason}", code="M861", place="body")

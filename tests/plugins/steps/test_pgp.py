@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import tracemalloc
+from base64 import b64encode
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
@@ -75,9 +76,12 @@ def peer() -> Iterator[GnuPG]:
 
 
 @asynccontextmanager
-async def running(peer: GnuPG, do: str, at_target: str = "", more: str = "", **files: str) -> AsyncIterator[Harness]:
+async def running(
+    peer: GnuPG, do: str, at_target: str = "", more: str = "", version: int = 1, **files: str
+) -> AsyncIterator[Harness]:
     given = peer.files | {name if name == "phrase" else f"{name}.asc": text for name, text in files.items()}
-    async with open_harness(CONFIG.format(do=do, at_target=at_target, more=more), files=given) as bus:
+    config = CONFIG.format(do=do, at_target=at_target, more=more).replace("esb = 1", f"esb = {version}")
+    async with open_harness(config, files=given) as bus:
         yield bus
 
 
@@ -403,3 +407,87 @@ async def test_a_body_in_text_mode_is_refused_when_gpg_would_join_its_lines(peer
         for form in ("-z0", "--armor", "--compress-algo=zip", "--compress-algo=bzip2"):
             assert await outcome(bus, peer.wrap(lines, "--textmode", form, to=to)) == [lines]
             assert "binary mode" in await outcome(bus, peer.wrap(lines + b"MSH|1\rPID|2\n", "--textmode", form, to=to))
+
+
+@pytest.mark.parametrize("steps", [VERIFY, f"{UNSIGNED}, {VERIFY}, {SPLIT}"], ids=["verify", "decrypt first"])
+async def test_a_signed_body_is_refused_when_gpg_would_leave_out_a_part(peer: GnuPG, steps: str) -> None:
+    binary, armored = peer.wrap(ROWS, to=""), peer.wrap(ROWS, "--armor", to="")
+    bzip2 = peer.wrap(ROWS, "--compress-algo=bzip2", to="")
+    clear, blanks = (peer.run("-u", "bank@", "--clear-sign", given=text).stdout for text in (ROWS, ROWS + b"3,\t\r\n"))
+    cases = [
+        (binary + binary, "several OpenPGP messages"),
+        (bzip2 + b"\n" + armored, "several OpenPGP messages"),
+        (armored + armored, "several OpenPGP messages"),
+        (armored.rstrip() + armored, "several OpenPGP messages"),
+        (peer.run("--enarmor", given=binary * 2).stdout.replace(b"ARMORED FILE", b"MESSAGE"), "several OpenPGP"),
+        (binary + b"3,Al\n", "bytes behind the end"),
+        (armored + binary, "binary data outside"),
+        (clear + clear, "cannot be read as OpenPGP"),
+        (b"0,Eve\n" + clear, "line 1 is outside"),
+        (clear + b"3,Al", "is outside"),
+        (blanks, "line 7 ends with white space"),
+    ]
+    sent = (lambda body: body) if steps == VERIFY else (lambda body: peer.wrap(body, by=""))
+    async with running(peer, steps, version=2) as bus:
+        found = [(await outcome(bus, sent(body)), reason) for body, reason in cases[:: 1 if steps == VERIFY else 5]]
+        for body in (binary + b"\r\n\0\x1a", bzip2, b"\n" + clear + b"\r\n") if steps == VERIFY else ():
+            assert await outcome(bus, body) == [ROWS]
+    assert [(text, reason) for text, reason in found if "quarantined" not in text or reason not in text] == []
+
+
+async def test_bytes_around_an_encrypted_body_are_refused_unless_the_step_drops_unsigned_text(peer: GnuPG) -> None:
+    binary, armored = peer.wrap(ROWS), peer.wrap(ROWS, "--armor")
+    async with running(peer, DECRYPT, version=2) as bus:
+        inner = peer.wrap(peer.wrap(ROWS, to="") * 2, "--no-literal", "-z0", by="")
+        for body in (inner, binary + b"3,Al\n", binary + armored, armored + binary, armored + b"Regards\n"):
+            assert "cannot be read as OpenPGP" in await outcome(bus, body)
+    dropping = DECRYPT.replace(" }", ", drop_unsigned = true }")
+    async with running(peer, dropping, version=2) as bus:
+        assert await outcome(bus, armored + b"Regards\n") == [ROWS]
+
+
+async def test_gpg_verifies_a_detached_signature_and_a_clear_text(peer: GnuPG, tmp_path: Path) -> None:
+    sign = f'{{ pgp_sign = "secret:ours", {OURS}, FORM = true }}'
+    async with running(peer, sign.replace("FORM", "detached")) as bus:
+        (tmp_path / "sig").write_bytes(*await outcome(bus, ROWS))
+    assert b"GOODSIG" in peer.run("--status-fd=1", "--verify", str(tmp_path / "sig"), "-", given=ROWS).stdout
+    async with running(peer, sign.replace("FORM", "clear")) as bus:
+        text = b"- a\r\n" + b"x" * 19_988 + b"\r\n"
+        [clear] = await outcome(bus, text)
+        for body in (b"a \nb\n", b"x" * 19_991, "a".encode("utf-16")):
+            assert "cannot be signed in the clear: line 1" in await outcome(bus, body)
+    assert clear.startswith(b"-----BEGIN PGP SIGNED") and peer.unwrap(clear) == (text, ["esb"])
+
+
+async def test_a_body_passes_only_with_its_own_detached_signature_by_the_partner(peer: GnuPG) -> None:
+    def detached(content: bytes, *options: str, by: str = "bank") -> bytes:
+        return peer.run("-u", f"{by}@", "--detach-sign", *options, given=content).stdout
+
+    cases = [
+        (detached(ROWS), "done"),
+        (detached(ROWS, "--armor"), "done"),
+        (detached(ROWS + b"3,Al\n"), "does not fit the content"),
+        (detached(ROWS, by="other"), "not by secret:theirs"),
+        (peer.wrap(b"other content", to=""), "no detached OpenPGP signature"),
+        (peer.run("-u", "bank@", "--clear-sign", given=b"other\n").stdout, "no detached OpenPGP signature"),
+        (detached(ROWS)[:-9], "quarantined"),
+        (b"", "signature is missing"),
+    ]
+    async with running(peer, """{ pgp_verify = "secret:theirs", signature = 'header["x-sig"]' }""") as bus:
+        for signature, result in cases:
+            accepted = await bus.send("files", ROWS, headers={"x-sig": b64encode(signature).decode()}, can_reject=False)
+            await bus.settled()
+            rows = await bus.bus.store.query(message_queries.messages, limit=1000)
+            assert result in next(f"{row.state} {row.reason}" for row in rows if row.uid == accepted.id)
+        assert list(bus.targets["out"].bodies) == [ROWS, ROWS]
+
+
+async def test_a_file_is_verified_by_the_signature_beside_it(peer: GnuPG, tmp_path: Path) -> None:
+    (tmp_path / "a.sig").write_bytes(peer.run("-u", "bank@", "--detach-sign", given=ROWS).stdout)
+    steps = """{ enrich = "beside", with = "a", into = "local.signature" },
+        { pgp_verify = "secret:theirs", signature = "local.signature" }"""
+    more = f'[target.beside]\nread_file = "{tmp_path}"\nname = "{{body}}.sig"\nbase64 = true'
+    config = CONFIG.format(do=steps, at_target="", more=more)
+    async with open_harness(config, files=peer.files, real=["beside"]) as bus:
+        assert await outcome(bus, ROWS) == [ROWS]
+        assert "does not fit the content" in await outcome(bus, ROWS + b"3,Al\n")

@@ -291,3 +291,28 @@ def test_a_boundary_may_be_the_end_of_an_inner_one_and_may_be_quoted() -> None:
     form = b'Content-Type: multipart/mixed; boundary="%b"\r\n\r\n--%b\r\n%b\r\n--%b--'
     inner = form % (b"--b", b"--b", PLAIN + b"> --b\r\n> Content-Type: a/b", b"--b")
     assert text(form % (b"b", b"b", inner, b"b"))[0] == "> --b\n> Content-Type: a/b"
+
+
+def test_an_attached_mail_of_which_no_part_is_taken_is_an_attachment() -> None:
+    complaint = mail_with(text="Two pallets are missing.")
+    attached = b"Content-Type: message/rfc822\r\n\r\n" + complaint
+    assert files(multipart(PDF, attached)) == ({"a.pdf": b"%PDF", "mail.eml": complaint}, [])
+    assert files(attachment(b"Claim", complaint, b"message/rfc822"))[0] == {"Claim.eml": complaint}
+    assert list(files(multipart(PDF, attached), "*.pdf")[0]) == ["a.pdf"]
+    packed = winmail(attribute(0x8010, b"Claim\0") + properties((0x0D, 0x3701, bytes(16) + winmail())))
+    assert files(attachment(b"winmail.dat", packed))[0] == {"Claim.tnef": winmail()}
+    with pytest.raises(MessageError, match="no attachment"):
+        files(multipart(PLAIN + b"Not delivered", attached, kind=b"report"))
+
+
+def test_only_the_hidden_pictures_in_winmail_dat_are_left_out() -> None:
+    def file(name: bytes, hidden: int) -> bytes:
+        flag = attribute(0x9005, struct.pack("<IHHI", 1, 0x0B, 0x7FFE, hidden))
+        return attribute(0x8010, name + b"\0") + attribute(0x800F, b"1") + flag
+
+    packed = winmail(file(b"image001.PNG", 1), file(b"scan.png", 0), file(b"a.pdf", 1))
+    taken, left_out = files(attachment(b"winmail.dat", packed))
+    assert (list(taken), left_out[0]) == (
+        ["scan.png", "a.pdf"],
+        "image001.PNG: it is a picture that the HTML text shows",
+    )

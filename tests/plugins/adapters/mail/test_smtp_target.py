@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -13,7 +14,7 @@ from support.certificates import Authority
 from support.plugin_context import FakeServices, make_context, options_of
 from support.smtp_server import smtp_server
 
-from esb import Delivery, MaybeSent, OptionError, Rejected, Unauthorized, Unavailable
+from esb import Delivery, MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
 from esb.engine.routing.compiled_route import iter_templates
 from esb.testing.harness import open_harness
 
@@ -171,3 +172,73 @@ async def test_a_large_mail_arrives_whole_and_its_refusal_is_a_refusal() -> None
             await send(body)
     assert box.mail().get_body().get_content().replace("\r\n", "\n") == text
     assert [file.get_content() for file in box.mail().iter_attachments()] == [body]
+
+
+async def test_a_used_up_quota_of_the_account_makes_no_dead_letter() -> None:
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}") as send:
+        for answer in (
+            "554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException; Failed to process message",
+            "554 5.2.2 mailbox full",
+            "550 5.4.5 Daily user sending limit exceeded",
+        ):
+            box.answers = [answer]
+            with pytest.raises(Throttled):
+                await send()
+        box.refusals = {"ann@example.org": "554 5.2.2 mailbox full"}
+        with pytest.raises(Rejected):
+            await send()
+
+
+async def test_a_route_sends_a_logo_in_the_text_and_a_pdf_with_its_xml() -> None:
+    async with smtp_server() as box:
+        config = f"""esb = 2
+[defaults]
+owner = "a@example.org"
+[target.customer]
+smtp = "smtp://127.0.0.1:{box.port}"
+from = "shop@example.org"
+to = "ann@example.org"
+subject = "Invoice"
+text = "Hello"
+html = '<img src="cid:Köln logo.png">'
+attachments = [
+  {{ file = "art/Köln logo.png" }},
+  {{ name = "{{body.id}}.pdf", base64 = "{{body.pdf}}" }},
+  {{ name = "{{body.id}}.xml", text = "{{body.xml}}" }},
+]
+[route.orders]
+from = {{ memory = "in" }}
+do = [{{ read = "json" }}]
+to = ["customer"]
+"""
+        xml = "<?xml version='1.0' encoding='ISO-8859-1'?>\n<a>ü</a>"
+        async with open_harness(config, real=["customer"], files={"art/Köln logo.png": "PNG"}) as bus:
+            await bus.send("orders", json.dumps({"id": 7, "pdf": "JVBERv8=", "xml": xml}).encode())
+            await bus.settled()
+    mail = box.mail()
+    html, logo = mail.get_body(["related"]).iter_parts()
+    assert html.get_content() == f'<img src="cid:{logo["content-id"][1:-1]}">'
+    assert (logo.get_content_type(), logo.get_content_disposition(), logo.get_content()) == (
+        "image/png",
+        "inline",
+        b"PNG",
+    )
+    found = {file.get_filename(): file.get_payload(decode=True) for file in mail.iter_attachments()}
+    assert found == {"7.pdf": b"%PDF\xff", "7.xml": xml.replace("ISO-8859-1", "UTF-8").encode()}
+
+
+async def test_the_body_can_be_the_picture_and_a_missing_one_is_named() -> None:
+    given = {"html": '<img src="cid:chart.png"><img src=cid:logo.png>', "attachment": "chart.png"}
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}", **given) as send:
+        assert (await send(b"PNG")).note.endswith("no attachment for cid:logo.png")
+    assert [part["content-id"] for part in box.mail().iter_parts()] == [None, "<chart.png>"]
+    [warning] = SMTP_TARGET.warnings(options_of(SMTP_TARGET, smtp="smtp://localhost", **BASE | given))
+    assert warning.problems[0].code == "W591" and "logo.png" in str(warning)
+
+
+@pytest.mark.parametrize("content", [{"base64": "%PDF"}, {"base64": ""}, {"text": ""}, {"text": "x" * 2000}])
+async def test_an_attachment_that_is_damaged_empty_or_too_large_makes_a_dead_letter(content: dict[str, str]) -> None:
+    given = {"attachments": [{"name": "a.pdf", **content}], "max_body": "1kB"}
+    async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}", **given) as send:
+        with pytest.raises(Rejected, match="the attachment"):
+            await send()

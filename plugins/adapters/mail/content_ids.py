@@ -1,0 +1,31 @@
+"""The addresses `cid:NAME`, by which the HTML of a mail shows its attachments (RFC 2392). Pure functions."""
+
+from __future__ import annotations
+
+import hashlib
+import html
+import re
+from collections.abc import Collection
+from typing import Final
+from urllib.parse import unquote
+
+_ADDRESS: Final = re.compile(r"""(?i)(?<=["'])cid:([^"'<>]+)|(?<=[=(])cid:([^\s"'<>)]+)""")
+
+
+def content_id(name: str) -> str:
+    """The name itself where a header and an address can carry it."""
+    is_plain = re.fullmatch(r"[\w.@-]{1,200}", name, re.ASCII)
+    return name if is_plain else f"{hashlib.sha256(name.encode()).hexdigest()[:24]}@esb"
+
+
+def shown_names(text: str) -> list[str]:
+    return list(dict.fromkeys(map(_name, _ADDRESS.finditer(text))))
+
+
+def with_content_ids(text: str, names: Collection[str]) -> str:
+    """The HTML with the Content-ID in place of each of these names."""
+    return _ADDRESS.sub(lambda found: f"cid:{content_id(name)}" if (name := _name(found)) in names else found[0], text)
+
+
+def _name(address: re.Match[str]) -> str:
+    return unquote(html.unescape(address[1] or address[2]))
