@@ -43,6 +43,7 @@ ON_DEMAND: Final = {
     "steps.cases": "step cases",
     "steps.check": "step check",
     "steps.cloudevents": "step cloudevent_read, step cloudevent_write",
+    "steps.debezium": "step debezium",
     "steps.decide": "step decide",
     "steps.delay": "step delay",
     "steps.enrich": "step enrich",

@@ -165,6 +165,31 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "`ns2:Company`",
         "the prefix of `[namespaces]`",
     ),
+    "avro_branches": Difference(
+        "Formats",
+        "a record of Avro that is one of several in a union; writing an object that several of them fit",
+        "its fields; the record that was read, else the first",
+        "its fields and `@type`; refused without `@type`",
+    ),
+    "connect_types": Difference(
+        "Formats",
+        "a date of Debezium in Avro, a `confluent.type.Decimal` in Protobuf, without `connect_types`",
+        "`20513`, an object with bytes",
+        "`2026-03-01`, a number",
+    ),
+    "binary_values": Difference("Formats", "bytes in Avro and Protobuf, without `binary`", "bytes", "a text in Base64"),
+    "bare_bytes": Difference(
+        "Formats", 'a record of a registry with the Avro schema `"bytes"`', "has a length", "has none, as for Confluent"
+    ),
+    "empty_record": Difference(
+        "Formats", "an empty body that is no tombstone of Kafka, read as a record of a registry", "null", "refused"
+    ),
+    "joined_bodies": Difference(
+        "Formats", "two Protobuf messages in one body; bytes behind a workbook", "merged; ignored", "refused"
+    ),
+    "strict_times": Difference(
+        "Formats", "a time in a workbook of the strict form", "as in the file: `12:00:00.000`", "`12:00:00`"
+    ),
     "xslt_version": Difference(
         "XSLT",
         '`<xsl:value-of select="Line/Sku"/>` for two lines, with `version="2.0"` and nothing else of XSLT 2.0',

@@ -36,6 +36,10 @@ class Incompatible(Rejected):
     """The schema does not fit the earlier versions of its subject."""
 
 
+class _NoSuchPath(Unavailable):
+    """The server does not have this part of the API."""
+
+
 class Reference(Struct, frozen=True):
     name: str
     subject: str
@@ -159,10 +163,12 @@ class SchemaRegistry:
         return msgspec.structs.replace(self._find(subject, body), id=number)
 
     def _check(self, subject: str, body: Mapping[str, Any]) -> None:
+        path = f"compatibility/{_subject_path(subject)}/versions"
         try:
-            verdict = self._request(
-                _Verdict, f"compatibility/{_subject_path(subject)}/versions/latest?verbose=true", body
-            )
+            try:
+                verdict = self._request(_Verdict, f"{path}?verbose=true", body)
+            except (_NoSuchPath, NotRegistered):  # in Confluent's registry `latest` ignores a transitive rule
+                verdict = self._request(_Verdict, f"{path}/latest?verbose=true", body)
         except NotRegistered:
             return  # the first version
         if not verdict.is_compatible:
@@ -211,4 +217,6 @@ def _failure(status: int, answer: bytes) -> Exception:
         return Unauthorized(f"the login is refused: {text}")
     if failure.error_code == _READ_ONLY:
         return Unavailable(f"it is read-only: {text}")
-    return Unavailable(f"{text}; check the path of the URL" if status == 404 else text)
+    if status in (404, 405, 501):
+        return _NoSuchPath(f"{text}; check the path of the URL" if status == 404 else text)
+    return Unavailable(text)

@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 
 import msgspec
+from esb_plugins.formats.format_rules import FormatRule, read_empty_record
 
 from esb import (
     Codec,
@@ -71,7 +72,7 @@ def _first_fault(validator: Any, tree: Any) -> tuple[str, str] | None:
 
 
 class JsonSchemaCodec:
-    """An empty body is a tombstone, whose tree is null. Raises OptionError for a schema that cannot be used."""
+    """Raises OptionError for a schema that cannot be used."""
 
     media_type = "application/octet-stream"
 
@@ -83,10 +84,11 @@ class JsonSchemaCodec:
             raise OptionError("schema", f"{options.schema}: {error}", code="E922") from error
         self._framing = RegistryFraming(options, context, "JSON", make_validator, schema)
         self._json = context.codec("json")
+        self._refuses_empty = FormatRule("empty_record", context.config_format, context.name)
 
     def decode(self, body: bytes, /) -> Decoded:
         if not body:
-            return Decoded(None)
+            return read_empty_record(self._refuses_empty)
         number, validator = self._framing.read_head(body)
         tree = self._json.decode(body[self._framing.HEAD_BYTES :]).tree
         for name, one in ((f"its schema {number}", validator), ("the schema of the step", self._validator)):

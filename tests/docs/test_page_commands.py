@@ -11,10 +11,13 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
+from support import scripted_registry
+from support.debezium import parcel_changes
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.gnupg import PASSPHRASE, gnupg
+from support.servers.kafka import Kafka
 from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
@@ -83,6 +86,10 @@ def test_the_page_of_openpgp(reader: Reader) -> None:
         (reader.folder / "secrets" / name).touch(0o600)
         (reader.folder / "secrets" / name).write_text(text)
     walk(DOCS / "tasks" / "openpgp.md", reader, {})
+
+
+def test_the_page_of_debezium(reader: Reader) -> None:
+    walk(DOCS / "reference" / "formats" / "debezium.md", reader, {})
 
 
 def test_the_page_of_cloudevents(reader: Reader) -> None:
@@ -177,6 +184,20 @@ def test_the_job_api_page_by_page(reader: Reader) -> None:
         shop = neighbour(reader, stack, "9007")
         shop.answer = lambda path, body: (200, b'{"data": [{"id": 19, "updated": "c"}]}' if "page" in path else first)
         job(reader, "api-page-by-page", {2: lambda: posted(shop, 2)})
+
+
+def test_the_job_debezium_to_a_table(reader: Reader, kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    def has_last_row() -> bool:
+        with closing(sqlite3.connect(reader.folder / "copy.db")) as database:
+            rows = database.execute("SELECT id, weight, note FROM parcels").fetchall()
+        return rows == [(1, "12.345", "a long note"), (3, None, "again")]
+
+    monkeypatch.setattr(scripted_registry, "PATH", "")
+    with scripted_registry.scripted_registry() as registry:
+        reader.ports = {"9092": int(kafka.address.rpartition(":")[2]), "8081": int(registry.url.rpartition(":")[2])}
+        kafka.produce(kafka.make_topic("depot.public.parcels", 2), parcel_changes(registry))
+        job(reader, "debezium-to-a-table", {2: lambda: block_until(has_last_row, seconds=120)})
+        assert "quarantine" not in reader.terminal.type("esb messages").text
 
 
 def test_the_job_zip_to_rolling_csv(reader: Reader) -> None:

@@ -183,6 +183,15 @@ def test_an_incompatible_schema_is_not_registered_and_a_dry_run_registers_nothin
     assert typed(registry.url, "--register", "maps/order.avsc")[0] == 2
 
 
+@pytest.mark.parametrize(("older", "latest", "code"), [(False, True, 1), (None, True, 0), (None, False, 1)])
+def test_a_dry_run_asks_about_all_versions_where_the_registry_can(
+    registry: ScriptedRegistry, older: bool | None, latest: bool, code: int
+) -> None:
+    registry.add("a", '"long"')
+    registry.fits_older_versions, registry.is_compatible = older, latest
+    assert typed(registry.url, "--register", "maps/shop.Address.avsc", "--subject", "a", "--dry-run")[0] == code
+
+
 @pytest.mark.parametrize(
     ("options", "said"),
     [

@@ -26,6 +26,8 @@ class ScriptedRegistry:
         self.login: str | None = None
         self.is_read_only = False
         self.is_compatible = True
+        self.fits_older_versions: bool | None = True
+        """None stands for a registry that can only compare with one version."""
         self.gate = threading.Event()
         self.gate.set()
 
@@ -67,6 +69,10 @@ class ScriptedRegistry:
                 return 200, {"id": self._add(name, body)}
             case ["subjects", name, "versions", version] if name in self.subjects:
                 return self._version(name, self.subjects[name][int(version) - 1])
+            case ["compatibility", "subjects", _, "versions"] if self.fits_older_versions is None:
+                return 405, {"error_code": 405, "message": "HTTP 405 Method Not Allowed"}
+            case ["compatibility", "subjects", _, "versions"] if not self.fits_older_versions:
+                return 200, {"is_compatible": False, "messages": ["version 1 lacks the field"]}
             case ["compatibility", "subjects", name, *_] if name in self.subjects:
                 return 200, {"is_compatible": self.is_compatible, "messages": ["the type of id has changed"]}
             case ["schemas", "ids", _] | ["subjects", _] | ["subjects", _, "versions", _] | ["compatibility", *_]:

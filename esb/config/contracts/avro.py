@@ -28,6 +28,7 @@ _PROMOTIONS: Final[Mapping[str, frozenset[str]]] = {
 }
 """For each type of the writer, the other types that a reader can read it as."""
 _MAX_DEPTH: Final = 30
+_CONNECT_PACKAGES: Final = ("io.debezium.", "org.apache.kafka.connect.data.")
 
 
 class AvroField(Struct, frozen=True):
@@ -53,6 +54,8 @@ class AvroType(Struct, frozen=True):
     size: int = 0
     default: bool = False
     logical: bool = False
+    connect_name: str = ""
+    """The type of Kafka Connect or Debezium that it stands for."""
 
 
 class AvroSchema:
@@ -61,11 +64,16 @@ class AvroSchema:
     def __init__(self, given: Any) -> None:
         self.types: dict[str, AvroType] = {}
         self._declared_names: set[str] = set()
+        self._alternatives: set[str] = set()
+        """The records that are one of several in a union. Their trees may have their name as `@type`."""
         self.root = self._parse(given, "")
 
     def _parse(self, schema: Any, namespace: str) -> AvroType:
         if isinstance(schema, list):
-            return AvroType("union", parts=tuple(self._parse(part, namespace) for part in schema))
+            parts = tuple(self._parse(part, namespace) for part in schema)
+            records = [part.name for part in parts if self.types.get(part.name, part).kind == "record"]
+            self._alternatives.update(records if len(records) > 1 else ())
+            return AvroType("union", parts=parts)
         if isinstance(schema, str):
             return self._resolve_name(schema, namespace)
         if not isinstance(schema, dict) or "type" not in schema:
@@ -78,7 +86,7 @@ class AvroSchema:
                 inner = schema.get("items" if kind == "array" else "values")
                 return AvroType(kind, parts=(self._parse(inner, namespace),))
             case str() if kind in _PRIMITIVE:
-                return AvroType(kind, logical="logicalType" in schema)
+                return AvroType(kind, logical="logicalType" in schema, connect_name=str(schema.get("connect.name", "")))
         return self._parse(kind, namespace)
 
     def _resolve_name(self, name: str, namespace: str) -> AvroType:
@@ -106,6 +114,7 @@ class AvroSchema:
             size=_parse_size(schema) if kind == "fixed" else 0,
             default="default" in schema,
             logical="logicalType" in schema,
+            connect_name=str(schema.get("connect.name", "")),
         )
         return type_
 
@@ -129,8 +138,9 @@ class AvroSchema:
 
     def to_json_schema(self) -> dict[str, Any]:
         """The same schema as JSON Schema, for data from a writer. A record allows no other fields."""
-        definitions = {name: _type_schema(type_) for name, type_ in self.types.items()}
-        return {**_type_schema(self.root), "$defs": definitions} if definitions else _type_schema(self.root)
+        definitions = {name: _type_schema(type_, self._alternatives) for name, type_ in self.types.items()}
+        root = _type_schema(self.root, self._alternatives)
+        return {**root, "$defs": definitions} if definitions else root
 
 
 def _parse_symbols(schema: Mapping[str, Any]) -> tuple[str, ...]:
@@ -146,16 +156,21 @@ def _parse_size(schema: Mapping[str, Any]) -> int:
     return int(schema["size"])
 
 
-def _type_schema(type_: AvroType) -> dict[str, Any]:
-    if type_.logical:
+def _type_schema(type_: AvroType, alternatives: set[str]) -> dict[str, Any]:
+    if type_.connect_name in ("io.debezium.data.Json", "io.debezium.data.VariableScaleDecimal"):
+        return {"type": ["object", "number", *(["array", "string", "boolean"] if type_.kind == "string" else [])]}
+    is_connect_value = type_.kind != "string" and type_.connect_name.startswith(_CONNECT_PACKAGES)
+    if type_.logical or (is_connect_value and type_.kind in _PRIMITIVE):
         return {"type": ["number", "string", *(["object"] if type_.size == 12 else [])]}  # 12 bytes: a duration
     match type_.kind:
         case "named":
             return {"$ref": f"#/$defs/{type_.name}"}
         case "record":
+            names = sorted({type_.name, type_.name.rpartition(".")[2]})
+            own = {"@type": {"enum": names}} if type_.name in alternatives else {}
             return {
                 "type": "object",
-                "properties": {field.names[0]: _type_schema(field.type) for field in type_.fields},
+                "properties": own | {field.names[0]: _type_schema(field.type, alternatives) for field in type_.fields},
                 "required": [field.names[0] for field in type_.fields if not field.default],
                 "additionalProperties": False,
             }
@@ -164,11 +179,11 @@ def _type_schema(type_: AvroType) -> dict[str, Any]:
         case "fixed":
             return {"type": "string"}
         case "array":
-            return {"type": "array", "items": _type_schema(type_.parts[0])}
+            return {"type": "array", "items": _type_schema(type_.parts[0], alternatives)}
         case "map":
-            return {"type": "object", "additionalProperties": _type_schema(type_.parts[0])}
+            return {"type": "object", "additionalProperties": _type_schema(type_.parts[0], alternatives)}
         case "union":
-            return {"anyOf": [_type_schema(part) for part in type_.parts]}
+            return {"anyOf": [_type_schema(part, alternatives) for part in type_.parts]}
     return dict(_PRIMITIVE[type_.kind])
 
 

@@ -31,6 +31,11 @@ _WELL_KNOWN: Final[Mapping[str, Mapping[str, Any]]] = {
     "ListValue": {"type": "array"},
     "Value": {},
 }
+_SINGLE_VALUES: Final[Mapping[str, Mapping[str, Any]]] = {
+    "confluent.type.Decimal": _NUMBER, "VariableScaleDecimal": _NUMBER, "google.type.Date": _TEXT,
+    "google.type.TimeOfDay": _TEXT,
+}  # fmt: skip
+"""Messages that the option `connect_types` reads as one value."""
 _WIDENINGS: Final = frozenset(
     {("int32", "int64"), ("uint32", "uint64"), ("uint32", "int64"), ("sint32", "sint64"), ("string", "bytes")}
 )
@@ -72,7 +77,9 @@ def _message_schema(message: Any, definitions: dict[str, Any]) -> dict[str, Any]
         schema["required"] = [field.name for field in message.fields if field.is_required]
         if exclusions := [rule for oneof in message.oneofs for rule in _exclusions(oneof)]:
             schema["allOf"] = exclusions
-    return {"$ref": f"#/$defs/{message.full_name}"}
+    reference = {"$ref": f"#/$defs/{message.full_name}"}
+    single = _SINGLE_VALUES.get(message.full_name) or _SINGLE_VALUES.get(message.name)
+    return {"if": single, "else": reference} if single else reference
 
 
 def _exclusions(oneof: Any) -> Iterator[dict[str, Any]]:

@@ -1,29 +1,18 @@
 """The codec `avro`: Avro files and single records, with the library fastavro.
 
 Dates and times are texts in the tree, decimals are exact. `codec` reads and writes, `container` splits a file into
-blocks, `schemas` checks schemas, `values` converts values. Begin with `AvroCodec` in `codec`.
+blocks, `schemas` checks schemas, `trees` and `values` convert values. Begin with `AvroCodec` in `codec`.
 """
 
 from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
-from typing import Any, Literal
-from zoneinfo import ZoneInfo
+from typing import Any
 
-from esb import Codec, Component, Context, OptionError, RegistryFraming, RegistryOptions, Sample, Size, hook
+from esb_plugins.formats.avro.options import Options
 
-
-class Options(RegistryOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The options of the codec `avro`."""
-
-    format: Literal["avro"] = "avro"
-    framing: Literal["file", "record", "object", "registry"] = "file"
-    """A file of records, one bare record, one record after the fingerprint of its schema, or one after the number of
-    its schema in a registry."""
-    packing: Literal["null", "deflate", "snappy"] = "deflate"
-    """The compression of a file."""
-    max_size: Size = Size(64_000_000)
+from esb import Codec, Component, Context, OptionError, RegistryFraming, Sample, hook
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
@@ -39,8 +28,7 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     except ValueError as error:
         raise OptionError("schema", f"{Path(str(options.schema)).name}: {error}", code="E386") from error
     registry = RegistryFraming(options, context, "AVRO", prepare_reading, own)
-    zone = ZoneInfo(context.time_zone)
-    return nullcontext(AvroCodec(schema, options.framing, options.packing, int(options.max_size), registry, zone=zone))
+    return nullcontext(AvroCodec(schema, options, registry, context))
 
 
 @hook
@@ -52,7 +40,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="Avro files and single records",
             options=Options,
             main="format",
-            source_fields=lambda options: ["schema_id"],
+            source_fields=lambda options: ["schema_id", "schema_type"],
             reach=Options.reach,
             calls=Options.calls,
             traits=lambda options: ["rows"] if options.framing == "file" else ["record"],

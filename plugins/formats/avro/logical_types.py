@@ -2,25 +2,62 @@
 floats.
 
 The library has one registry of readers for the whole process. These readers have names of their own in it, so that
-other users of the library are not affected.
+other users of the library are not affected. They also mark the values whose meaning the library would lose: the
+branches of unions, and the types of Kafka Connect.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from math import inf
 from typing import Any, Final
 from uuid import UUID
 
+from esb_plugins.formats.connect_types import CONNECT_TYPES
+from esb_plugins.formats.format_rules import too_many_values
 from fastavro.read import LOGICAL_READERS
+from msgspec import Struct
 
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 DURATION_FIELDS: Final = ("months", "days", "milliseconds")
 DURATION_BYTES: Final = struct.Struct("<III")
 _MAX_DECIMAL_BYTES: Final = 1000
+RECORD_KINDS: Final = ("record", "error")
+_KINDS: Final = (
+    *RECORD_KINDS, "enum", "fixed", "array", "map", "boolean", "int", "long", "float", "double", "bytes", "string"
+)  # fmt: skip
+_PROMOTIONS: Final[Mapping[tuple[type, str], Callable[[Any], Any]]] = {
+    (int, "float"): float, (int, "double"): float, (str, "bytes"): str.encode, (bytes, "string"): bytes.decode
+}  # fmt: skip
+
+
+class Marked(Struct, frozen=True):
+    """A value as the library has read it. `branch` is its type, if that is one of several in a union."""
+
+    value: Any
+    branch: str
+    is_one_of_records: bool
+    connect_name: str
+    parameters: Mapping[str, Any]
+
+
+class ValueBudget:
+    """Counts the fields of records while the library reads them: defaults and nulls take much memory for few bytes."""
+
+    def __init__(self, limit: int) -> None:
+        self.limit = self.left = limit
+
+    def extend(self, count: int) -> None:
+        self.limit += count
+        self.left += count
+
+
+BUDGET: Final[ContextVar[ValueBudget | None]] = ContextVar("avro_budget", default=None)
+"""The library gives a reader no argument for it."""
 
 
 def to_single(number: float) -> float:
@@ -55,6 +92,30 @@ def _read_duration(raw: bytes, *_: Any) -> Any:
     return dict(zip(DURATION_FIELDS, DURATION_BYTES.unpack(raw), strict=True)) if len(raw) == 12 else raw
 
 
+def _read_counted(record: Any, schema: Any, reader_schema: Any) -> Any:
+    if (budget := BUDGET.get()) is not None:
+        budget.left -= len(record)
+        if budget.left < 0:
+            raise too_many_values(budget.limit)
+    return record
+
+
+def _read_marked(value: Any, schema: Any, reader_schema: Any) -> Any:
+    """The library does not promote a value that has a reader."""
+    wanted = reader_schema if isinstance(reader_schema, dict) else {"type": reader_schema}
+    if "fields" in schema:
+        _read_counted(value, schema, reader_schema)
+    if reader := LOGICAL_READERS.get(f"{schema['type']}-{schema['esb.logical']}"):
+        value = reader(value, schema, reader_schema)
+    elif not schema["esb.connect"] and (promote := _PROMOTIONS.get((type(value), wanted["type"]))):
+        value = promote(value)
+    branch = wanted.get("name", schema.get("name", schema["type"])) if "esb.branch" in schema else ""
+    if not branch and not schema["esb.connect"]:
+        return value
+    parameters = schema.get("connect.parameters", {})
+    return Marked(value, branch, schema.get("esb.branch") == "record", schema["esb.connect"], parameters)
+
+
 _READERS: Final[Mapping[str, Callable[..., Any]]] = {
     "long-esb-timestamp-nanos": lambda ticks, *_: f"{_read_local_nanos(ticks)}Z",
     "long-esb-local-timestamp-nanos": _read_local_nanos,
@@ -63,6 +124,8 @@ _READERS: Final[Mapping[str, Callable[..., Any]]] = {
     "fixed-esb-decimal": _read_decimal,
     "bytes-esb-decimal": _read_decimal,
     "float-esb-": shortest_single,
+    **{f"{kind}-esb-counted": _read_counted for kind in RECORD_KINDS},
+    **{f"{kind}-esb-marked": _read_marked for kind in _KINDS},
 }
 LOGICAL_READERS.update(_READERS)
 
@@ -83,6 +146,51 @@ def with_own_readers(schema: Any) -> Any:
     return {**schema, **inner}
 
 
+def connect_name_of(schema: Any) -> str:
+    """The type of Kafka Connect that a schema names; "" when it has none, or a logical type that says the same."""
+    name = schema.get("connect.name") if isinstance(schema, dict) and "logicalType" not in schema else None
+    return name if isinstance(name, str) and name in CONNECT_TYPES else ""
+
+
+def mark_types(schema: Any, named: Mapping[str, Any]) -> bool:
+    """Lets the branches and types of Kafka Connect of a parsed schema be marked, and its records be counted. Changes
+    the schema. Returns whether a union has several branches with values."""
+    has_branches, waiting = False, [schema, *named.values()]
+    for one in waiting:  # the list grows during the loop
+        if isinstance(one, list):
+            has_branches |= _mark_branches(one, named, is_root=one is schema)
+            waiting += one
+        elif isinstance(one, dict):
+            if connect_name_of(one):
+                _mark(one)
+            elif "fields" in one and one.get("logicalType") != "esb-marked":
+                one["logicalType"] = "esb-counted"
+            waiting += [field["type"] for field in one.get("fields", ())]
+            waiting += [one[key] for key in ("items", "values") if key in one]
+    return has_branches
+
+
+def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool) -> bool:
+    if not is_root and sum(branch != "null" for branch in union) < 2:
+        return False
+    union[:] = [{"type": branch} if branch in _KINDS else branch for branch in union]
+    branches = [named[branch] if isinstance(branch, str) else branch for branch in union if branch != "null"]
+    records = [one for one in branches if one["type"] in RECORD_KINDS]
+    for one in branches:
+        for definition in (one, named.get(one.get("name"), one)) if one["type"] != "null" else ():
+            _mark(definition)
+            is_one_of_records = len(records) > 1 and one["type"] in RECORD_KINDS
+            definition["esb.branch"] = "record" if is_one_of_records else definition.get("esb.branch", "value")
+    return True
+
+
+def _mark(schema: dict[str, Any]) -> None:
+    if schema.get("logicalType") != "esb-marked":
+        logical = None if "fields" in schema else schema.get("logicalType")
+        marks = {"esb.connect": connect_name_of(schema), "esb.logical": logical}
+        schema.update(marks, logicalType="esb-marked")
+
+
 def read_default(value: Any, schema: Any, named: Mapping[str, Any], *, is_logical: bool = True) -> Any:
     """The default of a field as if it had been read. A schema has bytes as a text, and a date as a number."""
     if isinstance(schema, list):
@@ -96,9 +204,15 @@ def read_default(value: Any, schema: Any, named: Mapping[str, Any], *, is_logica
             key: read_default(item, types.get(key, schema.get("values", "null")), named, is_logical=is_logical)
             for key, item in value.items()
         }
-    reader = LOGICAL_READERS.get(f"{schema['type']}-{schema.get('logicalType')}") if is_logical else None
+    reader = (
+        LOGICAL_READERS.get(f"{schema['type']}-{schema.get('logicalType')}")
+        if is_logical and value is not None
+        else None
+    )
     try:
         value = value.encode("latin-1") if schema["type"] in ("bytes", "fixed") else value
-        return reader(value, schema, None) if reader else value
+        value = reader(value, schema, None) if reader else value
+        is_converted_later = isinstance(value, Marked) and schema["type"] in ("float", "double")
+        return value.value if is_converted_later else value
     except (ValueError, TypeError, AttributeError, OverflowError):  # a default of another branch, such as null
         return value

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import fastavro
 import msgspec
-from esb_plugins.formats.avro.logical_types import read_default, with_own_readers
+from esb_plugins.formats.avro.logical_types import mark_types, read_default, with_own_readers
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
 from esb import Schema
@@ -45,20 +45,29 @@ def parse_schema(text: bytes) -> Any:
         raise InvalidSchema(f"no Avro schema: {type(error).__name__}: {str(error)[:200]}") from error
 
 
+class ReadingSchema(msgspec.Struct, frozen=True):
+    """The schema with which values are read exactly. It must not be written to a file."""
+
+    parsed: Any
+    has_branches: bool
+    """A union has several branches with values."""
+
+
 @lru_cache(maxsize=64)
-def parse_reading_schema(text: bytes) -> Any:
-    """The schema with which values are read exactly. It must not be written to a file. Raises InvalidSchema."""
+def parse_reading_schema(text: bytes) -> ReadingSchema:
+    """Raises InvalidSchema."""
     parse_schema(text)
     named: dict[str, Any] = {}
     schema = fastavro.parse_schema(with_own_readers(msgspec.json.decode(text)), named)
+    has_branches = mark_types(schema, named)
     for record in named.values():
         for field in record.get("fields", ()):
             if "default" in field:
                 field["default"] = read_default(field["default"], field["type"], named)
-    return schema
+    return ReadingSchema(schema, has_branches)
 
 
-def prepare_reading(schema: Schema) -> Any:
+def prepare_reading(schema: Schema) -> ReadingSchema:
     """Like `parse_reading_schema`, for a schema with references."""
     return parse_reading_schema(with_references(schema))
 

@@ -1,14 +1,14 @@
-"""Converts values between a plain tree and Avro. Dates and times are texts in the tree, numbers are exact."""
+"""Converts a plain tree to the values of Avro. Dates and times are texts in the tree, numbers are exact."""
 
 from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from copy import copy
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
-from math import isfinite
 from typing import Any, Final, NoReturn
 from uuid import UUID
 
@@ -16,48 +16,40 @@ from esb_plugins.formats.avro.logical_types import (
     DURATION_BYTES,
     DURATION_FIELDS,
     EPOCH,
+    RECORD_KINDS,
+    connect_name_of,
     read_default,
     shortest_single,
     to_single,
 )
 from esb_plugins.formats.avro.schemas import named_types, type_name
+from esb_plugins.formats.avro.trees import TYPE_KEY, Branches
+from esb_plugins.formats.connect_types import CONNECT_TYPES
+from esb_plugins.formats.format_rules import ValueForms
 
-from esb import EncodeError, read_moment, spell_moment
+from esb import ConfigFormat, EncodeError, read_moment, spell_moment
 
 _NANOSECONDS_PER_TICK: Final = {"millis": 1_000_000, "micros": 1000, "nanos": 1}
 _FRACTION: Final = re.compile(r"(\d\d:?\d\d:?\d\d)?[.,](\d+)")
 
 
-def to_plain_tree(value: Any) -> Any:
-    """Converts values that the library read. Raises ValueError for infinity and NaN."""
-    kind = type(value)
-    if kind is dict:
-        return {key: to_plain_tree(item) for key, item in value.items()}
-    if kind is list:
-        return [to_plain_tree(item) for item in value]
-    if kind is float:
-        if not isfinite(value):
-            raise ValueError(f"{value} is no number")
-        return Decimal(repr(value))
-    if kind is datetime:
-        return spell_moment(value) if value.tzinfo is not None else value.isoformat()
-    if kind in (date, time):
-        return value.isoformat()
-    return str(value) if kind is UUID else value
-
-
 class ValueConverter:
     """Converts trees to the values that the library writes with one schema. Raises EncodeError with the field path."""
 
-    def __init__(self, schema: Any, zone: tzinfo) -> None:
+    def __init__(self, schema: Any, zone: tzinfo, forms: ValueForms | None = None) -> None:
         self._zone = zone
+        self._forms = forms or ValueForms(ConfigFormat(), "")
+        self._branches: Branches = {}
+        self._root = ""
+        self._is_mapped = False
         self._schema = schema
         self._named_types = named_types(schema)
-        self._converters: Mapping[str, Callable[[Any, Any, str], Any]] = {
-            "record": self._record, "error": self._record, "union": self._union, "array": self._array,
-            "map": self._map, "enum": self._enum, "int": self._int, "long": self._int, "float": self._float,
-            "double": self._float, "bytes": self._bytes, "fixed": self._bytes,
-        }  # fmt: skip
+
+    def remembering(self, branches: Branches, root: str, *, is_mapped: bool) -> ValueConverter:
+        """A converter for the record at `root` that prefers the branches in which its values were read."""
+        made = copy(self)
+        made._branches, made._root, made._is_mapped = branches, root, is_mapped
+        return made
 
     def convert(self, tree: Any, place: str) -> Any:
         """The tree as values of the schema."""
@@ -68,8 +60,10 @@ class ValueConverter:
         if kind in self._named_types:
             schema = self._named_types[kind]
             kind = type_name(schema)
-        if kind in self._converters:
-            return self._converters[kind](value, schema, place)
+        if self._forms.connect.is_on and (name := connect_name_of(schema)):
+            value = _as_sent(value, name, schema, place)
+        if kind in self._CONVERTERS:
+            return self._CONVERTERS[kind](self, value, schema, place)
         if kind == "string" and isinstance(schema, dict) and schema.get("logicalType") == "uuid":
             _to_uuid(value, place)
         if kind == "string" and type(value) is date:
@@ -80,6 +74,8 @@ class ValueConverter:
     def _record(self, value: Any, schema: Any, place: str) -> Any:
         if not isinstance(value, Mapping):
             _refuse(f"the record {schema['name']}", value, place)
+        if TYPE_KEY in value:
+            _find_record(value[TYPE_KEY], [schema], place)
         converted = {}
         for field in schema["fields"]:
             name = field["name"]
@@ -91,31 +87,51 @@ class ValueConverter:
                 raise EncodeError(
                     "the field is missing, and the schema has no default for it", code="M228", place=f"{place}.{name}"
                 )
-        unexpected = next((key for key in value if key not in converted), None)
+        unexpected = next((key for key in value if key not in converted and key != TYPE_KEY), None)
         if unexpected is not None:
             raise EncodeError(f"the schema has no field {unexpected!r:.40}", code="M228", place=place)
         return converted
 
     def _union(self, value: Any, schema: Any, place: str) -> Any:
-        """The name of the first branch that accepts the value, and the converted value."""
-        deepest_error: EncodeError | None = None
-        for branch in schema:
+        """The name of the branch for the value, and the converted value."""
+        branches = [self._named_types.get(type_name(branch), branch) for branch in schema]
+        if isinstance(value, Mapping) and TYPE_KEY in value and _records_of(branches):
+            branch = _find_record(value[TYPE_KEY], branches, place)
+            return branch["name"], self._value(value, branch, place)
+        if (branch := self._remembered_branch(value, branches, place)) is not None:
+            with suppress(EncodeError):
+                return _branch_name(branch), self._value(value, branch, place)
+        fitting = self._fitting_branches(value, branches, place)
+        branch, converted = next(fitting)
+        if type_name(branch) in RECORD_KINDS and len(_records_of(branches)) > 1:
+            others = _records_of([other for other, _ in fitting])
+            if others and self._forms.branches.decide():
+                names = ", ".join(one["name"] for one in (branch, *others))
+                raise EncodeError(f'the object fits {names}; name one in "{TYPE_KEY}"', code="M580", place=place)
+        return None if converted is None else (_branch_name(branch), converted)
+
+    def _remembered_branch(self, value: Any, branches: list[Any], place: str) -> Any:
+        """The branch in which the value was read. The items of a list may have moved since."""
+        path = place.removeprefix(self._root)
+        name, read = self._branches.get(f"body{path}", ("", None))
+        if not name or value is None or (read != value and (self._is_mapped or "[" in path)):
+            return None
+        return next(iter(_named_like(name, branches)), None)
+
+    def _fitting_branches(self, value: Any, branches: list[Any], place: str) -> Iterator[tuple[Any, Any]]:
+        """Yields each branch that accepts the value, with the converted value. Raises EncodeError if there is none."""
+        errors: list[EncodeError] = []
+        # A text is Base64 only where it can be nothing else.
+        for branch in sorted(branches, key=_is_binary) if isinstance(value, str) else branches:
             try:
-                converted = self._value(value, branch, place)
+                yield branch, self._value(value, branch, place)
             except EncodeError as error:
-                deepest_error = (
-                    error if deepest_error is None or len(error.place) > len(deepest_error.place) else deepest_error
-                )
-                continue
-            kind = type_name(branch)
-            return (
-                None
-                if converted is None
-                else (branch["name"] if kind in ("record", "enum", "fixed", "error") else kind, converted)
-            )
-        if deepest_error is not None and len(deepest_error.place) > len(place):
-            raise deepest_error
-        return _refuse(f"one of {', '.join(map(type_name, schema))}", value, place)
+                errors.append(error)
+        if len(errors) == len(branches):
+            deepest = max(errors, key=lambda error: len(error.place), default=None)
+            if deepest is not None and len(deepest.place) > len(place):
+                raise deepest
+            _refuse(f"one of {', '.join(map(_branch_name, branches))}", value, place)
 
     def _array(self, value: Any, schema: Any, place: str) -> Any:
         if not isinstance(value, (list, tuple)):
@@ -165,9 +181,57 @@ class ValueConverter:
                 return _to_uuid(value, place).bytes
             if (schema.get("logicalType"), size) == ("duration", 12):
                 return _to_duration(value, place)
+        value = self._forms.to_bytes(value, place)
         if not isinstance(value, bytes) or (size is not None and len(value) != size):
             _refuse("bytes" if size is None else f"{size} bytes", value, place)
         return value
+
+    _CONVERTERS: Final[Mapping[str, Callable[..., Any]]] = {
+        "record": _record, "error": _record, "union": _union, "array": _array, "map": _map, "enum": _enum, "int": _int,
+        "long": _int, "float": _float, "double": _float, "bytes": _bytes, "fixed": _bytes,
+    }  # fmt: skip
+
+
+def _branch_name(branch: Any) -> str:
+    return str(branch["name"]) if isinstance(branch, dict) and "name" in branch else type_name(branch)
+
+
+def _records_of(branches: list[Any]) -> list[Any]:
+    return [branch for branch in branches if type_name(branch) in RECORD_KINDS]
+
+
+def _is_binary(branch: Any) -> bool:
+    return type_name(branch) in ("bytes", "fixed") and not (isinstance(branch, dict) and "logicalType" in branch)
+
+
+def _named_like(name: str, branches: list[Any]) -> list[Any]:
+    """The branch with this full name, else those with this name or alias in any namespace, as Avro resolves them."""
+    exact = [branch for branch in branches if _branch_name(branch) == name]
+    short = name.rpartition(".")[2]
+    return exact or [
+        branch
+        for branch in branches
+        if isinstance(branch, dict)
+        and any(one.rpartition(".")[2] == short for one in (branch.get("name", "-"), *branch.get("aliases", ())))
+    ]
+
+
+def _find_record(name: Any, branches: list[Any], place: str) -> Any:
+    records = _records_of(branches)
+    found = _named_like(name, records) if isinstance(name, str) else []
+    if len(found) != 1:
+        names = ", ".join(one["name"] for one in records)
+        raise EncodeError(f'"{TYPE_KEY}" is {name!r:.80}, and the schema has {names}', code="M580", place=place)
+    return found[0]
+
+
+def _as_sent(value: Any, name: str, schema: Any, place: str) -> Any:
+    """A value of a type of Kafka Connect as that type stores it."""
+    kind = CONNECT_TYPES[name]
+    try:
+        return value if type(value) in kind.sent_as else kind.write(value, schema.get("connect.parameters", {}))
+    except (ValueError, TypeError):
+        _refuse(f"a value that {name} holds exactly", value, place)
 
 
 def _to_uuid(value: Any, place: str) -> UUID:
@@ -202,7 +266,7 @@ def _to_scale(value: Decimal, schema: Any, place: str) -> Decimal:
     whole = whole * 10**shift if 0 <= shift < 1000 else whole // 10 ** min(-shift, len(digits) + 1)
     if len(str(whole)) > schema["precision"] or shift >= 1000:
         raise EncodeError(f"over {schema['precision']} digits", code="M389", place=place)
-    return Decimal((sign, tuple(map(int, str(whole))), -scale))
+    return Decimal((sign if whole else 0, tuple(map(int, str(whole))), -scale))
 
 
 def _to_ticks(value: Any, logical: str, place: str) -> int:

@@ -6,10 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from esb_plugins.formats.format_rules import BYTES_PER_VALUE, FormatRule, ValueForms, read_empty_record
 from esb_plugins.formats.protobuf.options import Options
-from esb_plugins.formats.protobuf.reader import read_message
+from esb_plugins.formats.protobuf.reader import Reading, read_message
 from esb_plugins.formats.protobuf.wire import read_varint, write_varint
-from esb_plugins.formats.protobuf.writer import write_message
+from esb_plugins.formats.protobuf.writer import Writing, write_message
 
 from esb import Context, Decoded, DecodeError, EncodeError, OptionError, Part, RegistryFraming, compile_proto
 
@@ -18,14 +19,17 @@ _MAX_INDEXES: Final = 32
 
 
 class ProtobufCodec:
-    """With the framing of a registry an empty body is a tombstone, whose tree is null. Raises OptionError for a schema
-    that cannot be used."""
+    """Raises OptionError for a schema that cannot be used."""
 
     media_type = "application/x-protobuf"
 
     def __init__(self, options: Options, context: Context) -> None:
         self._options = options
-        self._zone = ZoneInfo(context.time_zone)
+        forms = ValueForms(context.config_format, context.name, options)
+        self._writing = Writing(ZoneInfo(context.time_zone), forms)
+        self._refuses_empty = FormatRule("empty_record", context.config_format, context.name)
+        refuses_joined = FormatRule("joined_bodies", context.config_format, context.name)
+        self._reading = Reading(options.unknown == "refuse", forms, refuses_joined, options.max_size // BYTES_PER_VALUE)
         try:
             schema = options.read_schema(context, "PROTOBUF")
             file = None if schema is None else compile_proto(schema)
@@ -41,24 +45,23 @@ class ProtobufCodec:
         options = self._options
         if len(body) > options.max_size:
             raise DecodeError(f"a document of over {options.max_size} (option max_size)", code="M215", offset=0)
-        is_strict = options.unknown == "refuse"
         if self._framing is None:
-            return Decoded(read_message(self._type, body, 0, is_strict=is_strict))
+            return Decoded(read_message(self._type, body, 0, self._reading))
         if not body:
-            return Decoded(None)
+            return read_empty_record(self._refuses_empty)
         number, file = self._framing.read_head(body)
         indexes, start = _read_indexes(body, self._framing.HEAD_BYTES)
         written = _type_at(file, indexes, number)
         wanted = options.message if self._type is None else self._type.full_name
         if wanted is not None and not _has_name(written, wanted):
             raise DecodeError(f"the record is a {written.full_name}, not a {wanted}", code="M923", offset=5)
-        tree = read_message(self._type or written, body, start, is_strict=is_strict)
+        tree = read_message(self._type or written, body, start, self._reading)
         return Decoded(tree, about={"schema_id": number, "schema_type": written.full_name})
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         if self._type is None:
             raise EncodeError("Protobuf is written by a schema (option schema)", code="M390", place="body")
-        record = write_message(self._type, tree, self._zone)
+        record = write_message(self._type, tree, self._writing)
         return record if self._framing is None else self._framing.write_head() + self._indexes + record
 
     def keeps(self, codec: object) -> bool:

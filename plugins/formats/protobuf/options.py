@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Literal
 
-from esb import RegistryOptions, Size
+from esb_plugins.formats.format_rules import TypedOptions
+
+from esb import Size
 
 
-class Options(RegistryOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class Options(TypedOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """How Protobuf is read and written."""
 
     format: Literal["protobuf"] = "protobuf"

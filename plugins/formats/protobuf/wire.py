@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor as Field
 
 from esb import DecodeError
 
+MAX_DEPTH: Final = 100
+"""Levels of messages. The libraries of readers refuse more."""
 _VARINT, _FIXED_64, _SIZED, _GROUP, _GROUP_END, _FIXED_32 = range(6)
 _WIRE_TYPES: Final = {
     **dict.fromkeys((Field.TYPE_DOUBLE, Field.TYPE_FIXED64, Field.TYPE_SFIXED64), _FIXED_64),
@@ -36,16 +40,36 @@ def write_varint(value: int) -> bytes:
     return bytes((*encoded, value))
 
 
-class LossFinder:
-    """Checks bytes that the library has parsed. Without `is_strict` a field that the schema lacks may be dropped."""
+class _TooDeep(Exception):
+    """The message has more levels than the library reads."""
 
-    def __init__(self, data: bytes, *, is_strict: bool) -> None:
+
+def check_depth(message_type: Any, data: bytes, start: int) -> None:
+    """Raises DecodeError if the levels are the reason why the library has refused these bytes."""
+    try:
+        with suppress(DecodeError):
+            LossFinder(data, is_strict=False, refuses_twice=lambda: False).check(message_type, start, len(data), "body")
+    except _TooDeep:
+        raise DecodeError(f"the message has over {MAX_DEPTH} levels", code="M214", offset=start) from None
+
+
+class LossFinder:
+    """Checks bytes that the library has parsed. Without `is_strict` a field that the schema lacks may be dropped.
+    `refuses_twice` is asked about a single field that comes again, of which the library keeps the last."""
+
+    def __init__(self, data: bytes, *, is_strict: bool, refuses_twice: Callable[[], bool]) -> None:
+        self._refuses_twice = refuses_twice
+        self._depth = 0
         self._data = data
         self._is_strict = is_strict
 
     def check(self, message_type: Any, at: int, end: int, place: str) -> int:
         """Checks the fields up to `end`, or to the end of their group. Returns the offset behind them. `message_type`
         is None within an unknown group. Raises DecodeError."""
+        if self._depth > MAX_DEPTH:
+            raise _TooDeep
+        self._depth += 1
+        seen: set[Any] = set()
         while at < end:
             start = at
             tag, at = read_varint(self._data, at, end)
@@ -57,6 +81,12 @@ class LossFinder:
                 text = f"{message_type.full_name} has no field {number}: another type of message, or a newer schema"
                 raise DecodeError(f"{text} (byte {start}; option unknown)", code="M923", offset=start, place=place)
             at = self._check_value(field, wire_type, at, end, place if field is None else f"{place}.{field.name}")
+            if field is not None and not field.is_repeated:
+                if (single := field.containing_oneof or field) in seen and self._refuses_twice():
+                    text = f"{single.name} comes twice: are these two messages in one body? (byte {start})"
+                    raise DecodeError(text, offset=start, place=place)
+                seen.add(single)
+        self._depth -= 1
         return at
 
     def _check_value(self, field: Any, wire_type: int, at: int, end: int, place: str) -> int:

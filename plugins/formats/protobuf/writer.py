@@ -8,14 +8,15 @@ from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
-from esb_plugins.formats.protobuf import scalars
+from esb_plugins.formats.format_rules import ValueForms
+from esb_plugins.formats.protobuf import connect_messages, scalars
+from esb_plugins.formats.protobuf.wire import MAX_DEPTH
 from google.protobuf import message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
+from msgspec import Struct
 
 from esb import EncodeError, spell_moment
 
-MAX_DEPTH: Final = 100
-"""Levels of messages. The libraries of readers refuse more."""
 _RANGES: Final = {
     Field.CPPTYPE_INT32: (-(2**31), 2**31),
     Field.CPPTYPE_INT64: (-(2**63), 2**63),
@@ -26,10 +27,17 @@ _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _WHOLE_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
 
 
-def write_message(message_type: Any, tree: Any, zone: tzinfo) -> bytes:
-    """The same tree gives the same bytes. A day begins in `zone`. Raises EncodeError with the field path."""
+class Writing(Struct, frozen=True):
+    """How a step writes. A day begins in `zone`."""
+
+    zone: tzinfo
+    forms: ValueForms
+
+
+def write_message(message_type: Any, tree: Any, writing: Writing) -> bytes:
+    """The same tree gives the same bytes. Raises EncodeError with the field path."""
     message = message_factory.GetMessageClass(message_type)()
-    _fill(message, tree, "body", MAX_DEPTH, zone)
+    _fill(message, tree, "body", MAX_DEPTH, writing)
     if not message.IsInitialized():
         place = f"body.{message.FindInitializationErrors()[0]}"
         raise EncodeError("the field is missing, and the schema requires it", code="M228", place=place)
@@ -37,27 +45,33 @@ def write_message(message_type: Any, tree: Any, zone: tzinfo) -> bytes:
     return record
 
 
-def _fill(message: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
+def _fill(message: Any, value: Any, place: str, depth: int, writing: Writing) -> None:
     if depth <= 0:
         raise EncodeError(f"over {MAX_DEPTH} levels of messages", place=place)
     message.SetInParent()
     message_type = message.DESCRIPTOR
     name = message_type.full_name
     if name in (scalars.TIMESTAMP, scalars.DURATION):
-        _fill_time(message, datetime.combine(value, time(), zone) if type(value) is date else value, place)
+        _fill_time(message, datetime.combine(value, time(), writing.zone) if type(value) is date else value, place)
     elif name == scalars.VALUE:
-        _fill_any_value(message, value, place, depth, zone)
+        _fill_any_value(message, value, place, depth, writing)
     elif name in scalars.WRAPPERS or name in (scalars.STRUCT, scalars.LIST):
-        _set(message, message_type.fields[0], value, place, depth, zone)
+        _set(message, message_type.fields[0], value, place, depth, writing)
     elif type(value) is date and set(message_type.fields_by_name) == {"year", "month", "day"}:  # google.type.Date
-        _fill_fields(message, {"year": value.year, "month": value.month, "day": value.day}, place, depth, zone)
+        _fill_fields(message, {"year": value.year, "month": value.month, "day": value.day}, place, depth, writing)
     elif isinstance(value, Mapping):
-        _fill_fields(message, value, place, depth, zone)
+        _fill_fields(message, value, place, depth, writing)
+    elif (to_fields := connect_messages.writer_of(message_type)) is not None:
+        try:
+            fields = to_fields(value)
+        except (ValueError, TypeError):
+            _refuse(f"a value of {name}", value, place)
+        _fill_fields(message, fields, place, depth, writing)
     else:
         _refuse(f"the message {name}", value, place)
 
 
-def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, zone: tzinfo) -> None:
+def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, writing: Writing) -> None:
     fields = message.DESCRIPTOR.fields_by_name
     for key, value in tree.items():
         field = fields.get(key) if isinstance(key, str) and key.isidentifier() else None
@@ -74,29 +88,29 @@ def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, 
         if field.containing_oneof is not None and (other := message.WhichOneof(field.containing_oneof.name)):
             text = f"only one field of {field.containing_oneof.name} may have a value, and {other} has one"
             raise EncodeError(text, code="M389", place=here)
-        _set(message, field, value, here, depth, zone)
+        _set(message, field, value, here, depth, writing)
 
 
-def _set(message: Any, field: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
+def _set(message: Any, field: Any, value: Any, place: str, depth: int, writing: Writing) -> None:
     inner = field.message_type
     if inner is not None and inner.GetOptions().map_entry:
-        _fill_map(getattr(message, field.name), inner, value, place, depth - 1, zone)
+        _fill_map(getattr(message, field.name), inner, value, place, depth - 1, writing)
     elif field.is_repeated:
         if not isinstance(value, (list, tuple)):
             _refuse("a list", value, place)
         items = getattr(message, field.name)
         for index, item in enumerate(value):
             if inner is None:
-                items.append(_to_scalar(field, item, f"{place}[{index}]"))
+                items.append(_to_scalar(field, item, f"{place}[{index}]", writing))
             else:
-                _fill(items.add(), item, f"{place}[{index}]", depth - 1, zone)
+                _fill(items.add(), item, f"{place}[{index}]", depth - 1, writing)
     elif inner is None:
-        setattr(message, field.name, _to_scalar(field, value, place))
+        setattr(message, field.name, _to_scalar(field, value, place, writing))
     else:
-        _fill(getattr(message, field.name), value, place, depth - 1, zone)
+        _fill(getattr(message, field.name), value, place, depth - 1, writing)
 
 
-def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int, zone: tzinfo) -> None:
+def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int, writing: Writing) -> None:
     if not isinstance(tree, Mapping):
         _refuse("a map", tree, place)
     key_field, value_field = entry_type.fields_by_name["key"], entry_type.fields_by_name["value"]
@@ -104,13 +118,13 @@ def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int, 
         here, key = f"{place}.{name}", name
         if key_field.type != Field.TYPE_STRING and isinstance(name, str):
             key = int(name) if _WHOLE_NUMBER.fullmatch(name) else {"true": True, "false": False}.get(name, name)
-        key = _to_scalar(key_field, key, here)
+        key = _to_scalar(key_field, key, here, writing)
         if key in entries:
             raise EncodeError("the map has this key twice", code="M389", place=here)
         if value_field.message_type is None:
-            entries[key] = _to_scalar(value_field, value, here)
+            entries[key] = _to_scalar(value_field, value, here, writing)
         else:
-            _fill(entries[key], value, here, depth - 1, zone)
+            _fill(entries[key], value, here, depth - 1, writing)
 
 
 def _fill_time(message: Any, value: Any, place: str) -> None:
@@ -121,16 +135,16 @@ def _fill_time(message: Any, value: Any, place: str) -> None:
         _refuse("a moment with its offset" if is_moment else 'a duration such as "1.5s"', value, place)
 
 
-def _fill_any_value(message: Any, value: Any, place: str, depth: int, zone: tzinfo) -> None:
+def _fill_any_value(message: Any, value: Any, place: str, depth: int, writing: Writing) -> None:
     if value is None:
         message.null_value = 0
         return
     kinds = ((bool, "bool"), ((int, float, Decimal), "number"), (Mapping, "struct"), ((list, tuple), "list"))
     kind = next((name for types, name in kinds if isinstance(value, types)), "string")
-    _set(message, message.DESCRIPTOR.fields_by_name[f"{kind}_value"], value, place, depth, zone)
+    _set(message, message.DESCRIPTOR.fields_by_name[f"{kind}_value"], value, place, depth, writing)
 
 
-def _to_scalar(field: Any, value: Any, place: str) -> Any:
+def _to_scalar(field: Any, value: Any, place: str, writing: Writing) -> Any:
     kind = field.cpp_type
     if kind in _RANGES:
         return _to_whole(value, *_RANGES[kind], place)
@@ -141,6 +155,7 @@ def _to_scalar(field: Any, value: Any, place: str) -> Any:
     if kind == Field.CPPTYPE_BOOL:
         return value if isinstance(value, bool) else _refuse("true or false", value, place)
     if field.type == Field.TYPE_BYTES:
+        value = writing.forms.to_bytes(value, place)
         return value if isinstance(value, bytes) else _refuse("bytes", value, place)
     text = spell_moment(value) if isinstance(value, (date, timedelta)) else value
     if not isinstance(text, str):

@@ -13,7 +13,8 @@ from typing import Any, Final
 from zipfile import ZipFile, ZipInfo
 from zoneinfo import ZoneInfo
 
-from esb_plugins.formats.xlsx.options import Options, check_options
+from esb_plugins.formats.format_rules import FormatRule
+from esb_plugins.formats.xlsx.options import Options, Rules, check_options
 
 from esb import Codec, Component, Context, Reach, Sample, Trait, hook
 
@@ -35,7 +36,11 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     from esb_plugins.formats.xlsx.codec import XlsxCodec
 
     check_options(options)
-    return nullcontext(XlsxCodec(options, ZoneInfo(context.time_zone), context.waiting))
+    times, joined = (
+        FormatRule(name, context.config_format, context.name) for name in ("strict_times", "joined_bodies")
+    )
+    rules = Rules(times.decide, joined.decide)
+    return nullcontext(XlsxCodec(options, ZoneInfo(context.time_zone), context.waiting, rules))
 
 
 def read_table(content: bytes, sheet: str, cells: str, max_size: int) -> Iterator[tuple[int, list[Any]]]:

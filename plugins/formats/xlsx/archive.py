@@ -7,6 +7,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
+from os import SEEK_END
 from typing import IO, Final, Protocol
 from urllib.parse import unquote
 from xml.parsers import expat
@@ -22,6 +23,7 @@ MAX_RATIO: Final = 200
 _DAMAGE: Final = (
     BadZipFile, zlib.error, expat.ExpatError, EOFError, ValueError, LookupError, NotImplementedError, OverflowError
 )  # fmt: skip
+_END_RECORD_BYTES: Final = 18
 _OPEN_DOCUMENT: Final = b"mimetypeapplication/vnd.oasis"
 Attributes = dict[str, str]
 
@@ -68,6 +70,7 @@ class Archive:
         self._zip = ZipFile(file)
         if min((item.header_offset for item in self._zip.infolist()), default=0) > 0:
             raise damaged("several files were joined, of which only the last could be read")
+        self.has_bytes_behind = _has_bytes_behind(file, len(self._zip.comment))
         self._files = {item.filename.replace("\\", "/").lstrip("/").lower(): item for item in self._zip.infolist()}
 
     def __contains__(self, name: str) -> bool:
@@ -145,6 +148,12 @@ class _Visitor:
 
 def _refuse_doctype(*declaration: object) -> None:
     raise DecodeError("the workbook has a DOCTYPE, which no spreadsheet writes", code="M216")
+
+
+def _has_bytes_behind(file: IO[bytes], comment_bytes: int) -> bool:
+    """Whether more than padding follows the last record of an archive. The library looks for it in the last 64 kB."""
+    file.seek(max(file.seek(0, SEEK_END) - 2 * CHUNK_BYTES, 0))
+    return bool(file.read().rpartition(b"PK\x05\x06")[2][_END_RECORD_BYTES + comment_bytes :].strip(b"\0\r\n \x1a"))
 
 
 def _check_signature(start: bytes) -> None:

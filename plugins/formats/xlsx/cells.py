@@ -13,7 +13,7 @@ from typing import Any, Final
 from esb_plugins.formats.xlsx.options import MAX_DIGITS, ColumnType
 from msgspec import Struct
 from openpyxl.styles.numbers import builtin_format_code, is_date_format, is_timedelta_format
-from openpyxl.utils.datetime import WINDOWS_EPOCH, from_excel
+from openpyxl.utils.datetime import WINDOWS_EPOCH, from_excel, from_ISO8601, to_excel
 
 from esb import Mark, cell_value, read_moment, spell_moment, spell_number
 
@@ -28,6 +28,7 @@ _ASIAN_DATES: Final = (*range(27, 37), *range(50, 59), *range(71, 82))
 _MISSING_DAY: Final = 60
 """The number of 29 February 1900, which only spreadsheets have."""
 _ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d.*)?")
+_OFFSET: Final = re.compile(r":.*[-+Z]")
 _MAX_FORMAT_CHARS: Final = 255
 
 
@@ -129,6 +130,19 @@ def _read_date(epoch: datetime, has_date: bool, has_time: bool, text: str) -> Mo
         return Fault("#NUM!", "has the format of a date, but its number is no day between 1900 and 9999")
     moment = datetime.combine(epoch, moment) if isinstance(moment, time) else moment
     return Moment(spell_date(moment) if has_time or moment.time() != time.min else moment.date().isoformat())
+
+
+def respell_date(text: str, reader: NumberReader | None, epoch: datetime) -> str:
+    """The text of a cell of the type `d`, as `reader` spells the number of the same date, time or duration."""
+    try:
+        value = None if _OFFSET.search(text) else from_ISO8601(text)
+    except (ValueError, OverflowError):
+        value = None
+    if value is None:
+        return text
+    if reader is not None and type(shown := reader(repr(to_excel(value, epoch)))) is Moment:
+        return shown
+    return spell_date(value) if isinstance(value, (datetime, time)) else text
 
 
 def spell_date(moment: datetime | time) -> str:

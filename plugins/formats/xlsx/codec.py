@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Any, Final
 
 from esb_plugins.formats.xlsx.cells import Moment, cell_text, convert
-from esb_plugins.formats.xlsx.options import Options
+from esb_plugins.formats.xlsx.options import Options, Rules
 from esb_plugins.formats.xlsx.row_parts import decode_row, encode_row, is_moment
 from esb_plugins.formats.xlsx.table import Row, Table, check_row, open_table
 from esb_plugins.formats.xlsx.workbook import is_filled
@@ -51,7 +51,9 @@ class XlsxCodec:
         options: Options,
         zone: tzinfo | None = None,
         waiting: Callable[[float], AbstractContextManager[Any]] = nullcontext,
+        rules: Rules = Rules(),
     ) -> None:
+        self._rules = rules
         self._waiting = waiting
         self._options = options
         self._zone = zone
@@ -63,7 +65,10 @@ class XlsxCodec:
         """Returns `{"rows": [...]}`, each row an object with a value for each column. `about` has `foot`."""
         dates: Dates = {}
         rows = []
-        with self._waiting(self._options.max_size * _S_PER_BYTE), open_table(body, self._options) as table:
+        with (
+            self._waiting(self._options.max_size * _S_PER_BYTE),
+            open_table(body, self._options, self._rules) as table,
+        ):
             for row in limited_rows(table, self._options.max_size):
                 if row.error is not None:
                     raise row.error
@@ -78,7 +83,7 @@ class XlsxCodec:
         if path not in ("rows", ""):
             raise DecodeError(f'a workbook has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
-        with open_table(chunks, self._options) as table:
+        with open_table(chunks, self._options, self._rules) as table:
             for row in table.rows():
                 values = _with_plain_texts(row.values, {})
                 if row.error is None:
@@ -172,17 +177,16 @@ class XlsxCodec:
 
 def limited_rows(table: Table, max_size: int) -> Iterator[Row]:
     """The rows of a table that is kept in memory. Empty cells and repeated texts count too, which a file leaves out."""
+    limit = f"over {max_size:,} bytes (option max_size); split it directly after the read"
+    if table.size > max_size:
+        raise DecodeError(f"the unpacked sheet has {limit}", code="M215")
     size = 0
-    if table.size <= max_size:
-        for row in table.rows():
-            size += sum([len(cell) if type(cell) is str else _BYTES_PER_CELL for cell in row.values.values()])
-            if size > max_size:
-                break
-            yield row
-        else:
-            return
-    message = f"the unpacked sheet has over {max_size:,} bytes (option max_size); split it directly after the read"
-    raise DecodeError(message, code="M215")
+    for count, row in enumerate(table.rows(), 1):
+        size += sum([len(cell) if type(cell) is str else _BYTES_PER_CELL for cell in row.values.values()])
+        if size > max_size:
+            cells = f"{count:,} rows of {len(row.values):,} columns, with {_BYTES_PER_CELL} bytes for an empty cell,"
+            raise DecodeError(f"the first {cells} take {limit}", code="M215", line=row.line)
+        yield row
 
 
 def _with_plain_texts(values: dict[str, Any], dates: Dates) -> dict[str, Any]:

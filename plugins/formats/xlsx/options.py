@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import cache
 from typing import Final, Literal
 
@@ -41,6 +42,14 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The decimal mark of numbers that are written as texts."""
     max_size: Size = Size(64_000_000)
     """Reading: the largest sheet, unpacked, that is read as a whole."""
+
+
+class Rules(Struct, frozen=True):
+    """The rules of format 2. Each is asked only about a workbook that depends on it. The defaults are for tables of
+    the configuration."""
+
+    respells_times: Callable[[], bool] = lambda: True
+    refuses_bytes_behind: Callable[[], bool] = lambda: False
 
 
 class Area(Struct, frozen=True):

@@ -14,7 +14,7 @@ from typing import IO, Any, Final
 
 from esb_plugins.formats.xlsx.archive import refusing_damage
 from esb_plugins.formats.xlsx.cells import Fault, cell_text, convert
-from esb_plugins.formats.xlsx.options import REJECTED_SHEET, Area, Options, cell_name, parse_range
+from esb_plugins.formats.xlsx.options import REJECTED_SHEET, Area, Options, Rules, cell_name, parse_range
 from esb_plugins.formats.xlsx.workbook import Cells, Line, Workbook, is_filled
 from msgspec import Struct
 from msgspec.structs import replace
@@ -131,7 +131,7 @@ class Row(Struct, frozen=True):
 
 
 @contextmanager
-def open_table(body: bytes | Iterable[bytes], options: Options) -> Iterator[Table]:
+def open_table(body: bytes | Iterable[bytes], options: Options, rules: Rules = Rules()) -> Iterator[Table]:
     """Opens the table of a workbook. Raises DecodeError, also while its rows are read.
 
     A large stream goes to a temporary file, because the index of a ZIP file is at its end."""
@@ -144,7 +144,7 @@ def open_table(body: bytes | Iterable[bytes], options: Options) -> Iterator[Tabl
             for chunk in body:
                 file.write(chunk)
             file.seek(0)
-        yield Table(Workbook(file, resources), options)
+        yield Table(Workbook(file, resources, rules), options)
 
 
 class Table:

@@ -15,8 +15,16 @@ from tempfile import TemporaryFile
 from typing import IO, Any, Final
 
 from esb_plugins.formats.xlsx.archive import Archive, Attributes, damaged, local_name
-from esb_plugins.formats.xlsx.cells import NOT_CALCULATED, Fault, Moment, NumberReader, number_reader, read_number
-from esb_plugins.formats.xlsx.options import MAX_COLUMNS, MAX_ROWS, column_number
+from esb_plugins.formats.xlsx.cells import (
+    NOT_CALCULATED,
+    Fault,
+    Moment,
+    NumberReader,
+    number_reader,
+    read_number,
+    respell_date,
+)
+from esb_plugins.formats.xlsx.options import MAX_COLUMNS, MAX_ROWS, Rules, column_number
 from msgspec import Struct
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH
 
@@ -113,8 +121,11 @@ class Sheet(Struct, frozen=True):
 class Workbook:
     """The sheets of a workbook. `resources` closes its temporary files."""
 
-    def __init__(self, file: IO[bytes], resources: ExitStack) -> None:
+    def __init__(self, file: IO[bytes], resources: ExitStack, rules: Rules = Rules()) -> None:
+        self.rules = rules
         self._archive = archive = Archive(file)
+        if archive.has_bytes_behind and rules.refuses_bytes_behind():
+            raise damaged("there are bytes behind its end")
         main = next((name for kind, name in archive.links_of("").values() if kind == "officeDocument"), "")
         if main.endswith(".bin"):
             raise DecodeError("this is a binary workbook (.xlsb): save it as .xlsx", code="M210")
@@ -242,13 +253,13 @@ class _SheetParser:
         self._cells: Cells = {}
         self._attributes: Attributes = {}
         self._text: str | None = None
-        self._has_formula = self._is_phonetic = False
+        self._has_formula = self._is_phonetic = self._is_inline = False
 
     def start(self, name: str, attributes: Attributes) -> None:
         self.texts.clear()
         name = local_name(name)
         if name == "c":
-            self._attributes, self._text, self._has_formula = attributes, None, False
+            self._attributes, self._text, self._has_formula, self._is_inline = attributes, None, False, False
         elif name == "f":
             self._has_formula = True
         elif name == "rPh":
@@ -261,7 +272,7 @@ class _SheetParser:
     def end(self, name: str) -> None:
         name = local_name(name)
         if name == "v" or (name == "t" and not self._is_phonetic):
-            self._text = (self._text or "") + "".join(self.texts)
+            self._add_text(is_inline=name == "t")
         elif self.is_finished:
             return
         elif name == "c":
@@ -274,6 +285,13 @@ class _SheetParser:
                 self.lines.append((self._line, self._cells))
         elif name == "sheetData":
             self.is_finished = True
+
+    def _add_text(self, *, is_inline: bool) -> None:
+        """A cell may have both a value and an inline text. Its type says which one counts."""
+        if self._text is not None and is_inline == self._is_inline:
+            self._text += "".join(self.texts)
+        elif self._text is None or is_inline == (self._attributes.get("t") == "inlineStr"):
+            self._text, self._is_inline = "".join(self.texts), is_inline
 
     def _add_cell(self) -> None:
         address = self._attributes.get("r")
@@ -299,7 +317,8 @@ class _SheetParser:
         if kind == "b":
             return text.strip().lower() in _TRUE
         if kind == "d":
-            return Moment(text)
+            usual = respell_date(text, self._book.number_readers.get(self._attributes.get("s", "0")), self._book.epoch)
+            return Moment(usual if usual != text and self._book.rules.respells_times() else text)
         if kind == "e":
             return Fault(text[:20], f"has the error {text[:20]}")
         raise damaged(f'line {self._line} has a cell of the unknown type "{kind[:20]}"')

@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 from esb_plugins.formats import protobuf
+from esb_plugins.formats.protobuf.wire import write_varint
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.open_codecs import opened
 from support.registry_schemas import write_files
 
-from esb import DecodeError, EncodeError, OptionError
+from esb import ConfigFormat, DecodeError, EncodeError, OptionError
 
 ALL = """syntax = "proto3";
 package shop;
@@ -213,3 +214,46 @@ def test_a_wrong_file_is_reported_with_its_place_and_nothing_is_printed(
     with pytest.raises(OptionError, match=f"E922.*{said}"):
         codec_of(tmp_path, text)
     assert capfd.readouterr().err == ""
+
+
+def test_a_member_of_a_oneof_that_was_not_sent_is_null_although_it_has_a_default(tmp_path: Path) -> None:
+    text = 'syntax = "proto2"; message M { oneof due { int32 days = 1 [default = 30]; string date = 2; } }'
+    assert codec_of(tmp_path, text).decode(b"\x12\x012").tree == {"days": None, "date": "2"}
+
+
+def test_bytes_are_base64_in_format_2_or_by_the_option(tmp_path: Path) -> None:
+    for options in ({"rules": ConfigFormat(2)}, {"binary": "base64"}):
+        codec = codec_of(tmp_path, ALL, **options)
+        assert codec.decode(b"").tree["raw"] == ""
+        assert codec.decode(codec.encode({"raw": b"\xff\0"})).tree["raw"] == "/wA="
+        assert codec.encode({"raw": "/wA="}) == codec.encode({"raw": b"\xff\0"})
+        with pytest.raises(EncodeError, match="Base64"):
+            codec.encode({"raw": "no Base64"})
+    assert codec_of(tmp_path, ALL, rules=ConfigFormat(2), binary="bytes").decode(b"").tree["raw"] == b""
+
+
+def test_a_message_of_many_fields_that_were_not_sent_is_refused_with_the_option(tmp_path: Path) -> None:
+    fields = "".join(f"int32 v{number} = {number};" for number in range(1, 31))
+    text = f"""syntax = "proto3"; message Line {{ {fields} }}
+        message Batch {{ repeated Line lines = 1; Batch inner = 2; map<int32, Line> named = 3; }}"""
+    codec = codec_of(tmp_path, text, message="Batch", max_size="80kB")
+    assert len(codec.decode(b"\x0a\x02\x08\x01" * 300).tree["lines"]) == 300
+    for tree in ({"lines": [{}] * 600}, {"inner": {"lines": [{}] * 600}}, {"named": {key: {} for key in range(600)}}):
+        with pytest.raises(DecodeError, match=r"fields that were not sent.*option max_size"):
+            codec.decode(codec.encode(tree))
+
+
+def test_the_limit_of_levels_is_named(codec: Any) -> None:
+    body = b""
+    for level in range(1, 102):
+        body = b"\x7a" + write_varint(len(body)) + body
+        if level == 99:
+            assert codec.decode(body).tree["inner"]
+    with pytest.raises(DecodeError, match="over 100 levels"):
+        codec.decode(body)
+
+
+def test_a_schema_with_the_rules_and_variants_of_confluent_compiles(tmp_path: Path) -> None:
+    text = """syntax = "proto3"; import "confluent/meta.proto"; import "confluent/type/variant.proto";
+        message M { confluent.type.Variant v = 1 [(confluent.field_meta) = { rules: [{ name: "a", expr: "true" }] }]; }"""
+    assert codec_of(tmp_path, text).decode(b"\x0a\x03\x12\x01a").tree == {"v": {"metadata": b"", "value": b"a"}}

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 import tracemalloc
+from datetime import date, datetime, time
 from typing import Any
 from zipfile import ZIP_STORED
 
 import pytest
+from esb_plugins.formats import xlsx
 from esb_plugins.formats.xlsx import archive, table
-from support.open_codecs import cut
+from support.open_codecs import cut, opened
 from support.workbooks import (
     LINKS,
     MAIN,
@@ -23,7 +25,7 @@ from support.workbooks import (
     zipped,
 )
 
-from esb import DecodeError
+from esb import ConfigFormat, DecodeError
 
 ROW = f"<row>{text_cell('a')}</row>"
 TABLE = [["id"], ["A-1"]]
@@ -151,3 +153,34 @@ def test_the_memory_of_a_split_does_not_grow_with_the_rows_or_their_texts(monkey
         assert tracemalloc.get_traced_memory()[1] < 1_500_000
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("cell", "value"),
+    [
+        ('<c t="inlineStr"><v>4.0</v><is><t>4.</t></is></c>', "4."),
+        ('<c t="inlineStr"><is><r><t>4</t></r><r><t>.</t></r></is><v>4.0</v></c>', "4."),
+        ('<c t="inlineStr"><v>4711</v></c>', "4711"),
+        ("<c><v>47</v><is><t>47</t></is></c>", 47),
+        ('<c t="s"><is><t>1</t></is><v>0</v></c>', "a"),
+    ],
+)
+def test_the_type_of_a_cell_chooses_between_its_value_and_its_inline_text(cell: str, value: Any) -> None:
+    assert values_of(xml_files(f"<row>{cell}</row>", shared="<si><t>a</t></si>")) == [value]
+
+
+def test_dates_of_the_strict_form_are_spelled_as_those_of_other_workbooks() -> None:
+    rows = [["v"], [time(12)], [date(2026, 3, 1)], [datetime(2026, 3, 1, 8, 30, 0, 250_000)], [datetime(2026, 3, 1)]]
+    strict = new_book(rows)
+    strict.iso_dates = True
+    assert read_rows(saved(strict)) == read_rows(workbook(rows))
+    cells = "".join(f'<row><c t="d"><v>{text}</v></c></row>' for text in ("12:00:00.000", "2026-03-01T08:00:00+01:00"))
+    assert values_of(xml_files(cells)) == ["12:00:00", "2026-03-01T08:00:00+01:00"]
+    old = opened(xlsx.esb_codecs()[0], rules=(rules := ConfigFormat(1)))
+    assert old.decode(zipped(xml_files(cells))).tree["rows"][0] == {"v": "12:00:00.000"}
+    assert [name for name, _ in rules.noted] == ["strict_times"]
+
+
+def test_a_wide_sheet_of_empty_cells_is_refused_with_its_rows_and_columns() -> None:
+    body = workbook([[f"c{number}" for number in range(200)], *[["a"]] * 100])
+    assert "the first 63 rows of 200 columns, with 8 bytes for an empty cell" in refusal(body, max_size="100kB")

@@ -1,0 +1,72 @@
+"""The rules in which the formats of `routes.toml` differ for a codec, and the options that choose them."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any, Final, Literal
+
+from esb import ConfigFormat, Decoded, DecodeError, EncodeError, RegistryOptions
+
+BYTES_PER_VALUE: Final = 8
+"""The share of `max_size` that a field of a tree takes when the body has no bytes for it."""
+
+
+class FormatRule:
+    """One entry of the table of differences at one place. `chosen` is the value of an option that overrides the
+    format."""
+
+    def __init__(self, difference: str, config_format: ConfigFormat, place: str, chosen: bool | None = None) -> None:
+        self.is_on = config_format.applies(difference) if chosen is None else chosen
+        self._is_noting = chosen is None and not self.is_on
+        self._difference = difference
+        self._format = config_format
+        self._place = place
+
+    def decide(self) -> bool:
+        """Whether the rule of format 2 holds for a value that depends on it. Format 1 notes the difference."""
+        if self._is_noting:
+            self._format.note(self._difference, self._place)
+        return self.is_on
+
+
+class TypedOptions(RegistryOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The options of a codec whose schemas have bytes, and types of Kafka Connect."""
+
+    binary: Literal["base64", "bytes"] | None = None
+    """The form of bytes in the tree."""
+    connect_types: bool | None = None
+    """Whether the types of Kafka Connect and Debezium are dates, times and numbers in the tree."""
+
+
+class ValueForms:
+    """The forms that the values of such a codec have in a tree."""
+
+    def __init__(self, config_format: ConfigFormat, place: str, options: TypedOptions = TypedOptions()) -> None:
+        is_base64 = None if options.binary is None else options.binary == "base64"
+        self.base64 = FormatRule("binary_values", config_format, place, is_base64)
+        self.connect = FormatRule("connect_types", config_format, place, options.connect_types)
+        self.branches = FormatRule("avro_branches", config_format, place)
+
+    def read_bytes(self, value: bytes) -> bytes | str:
+        return base64.b64encode(value).decode() if self.base64.decide() else value
+
+    def to_bytes(self, value: Any, place: str) -> Any:
+        """The bytes of a text in Base64. Any other value is unchanged. Raises EncodeError."""
+        if not isinstance(value, str) or not self.base64.is_on:
+            return value
+        try:
+            return base64.b64decode(value, validate=True)
+        except ValueError:
+            raise EncodeError("bytes or Base64 belong here, not this text", code="M389", place=place) from None
+
+
+def read_empty_record(rule: FormatRule) -> Decoded:
+    """The result for an empty body in the framing of a registry. A tombstone does not reach a codec."""
+    if rule.decide():
+        raise DecodeError("the body is empty, and is no tombstone of Kafka", offset=0)
+    return Decoded(None)
+
+
+def too_many_values(limit: int) -> DecodeError:
+    text = f"with the fields that were not sent, the tree would have over {limit:,} values (option max_size)"
+    return DecodeError(text, code="M215", offset=0)
