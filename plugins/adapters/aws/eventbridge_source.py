@@ -44,7 +44,8 @@ def to_incoming(queue: str, message: SqsMessage) -> Incoming:
     try:
         event = msgspec.json.decode(plain.body, type=Event)
     except (ValueError, RecursionError) as error:
-        return replace(plain, problem=Problem("M960", f"it is no event of EventBridge: {error}"))
+        problem = Problem("M960", f"it is no event of EventBridge: {error}")
+        return replace(plain, about={"queue": queue}, problem=problem)
     detail = bytes(event.detail)
     digest = hashlib.sha256(detail).digest()
     headers = {"esb-hops": event.resource(HOPS_RESOURCE), "esb-probe": event.resource(PROBE_RESOURCE)}
