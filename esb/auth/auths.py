@@ -8,14 +8,18 @@ import logging
 import re
 import secrets as randomness
 from base64 import b64encode
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
+from esb.auth.login_call import MAX_EVIDENCE_BYTES, SendCall, Ticket, Tickets, merge_headers
 from esb.auth.oauth2 import Tokens
+from esb.auth.secret_texts import Resolve, without_secrets
 from esb.clock import Clock, SystemClock
 from esb.config.key_files import ApiKey, parse_expiry, read_key_lines
 from esb.config.locations import bus_data_folder
@@ -35,6 +39,9 @@ from esb.plugin.callers import Authenticator, Caller, Credentials
 from esb.plugin.context import Auth, PostForm
 
 log = logging.getLogger("esb.auth")
+
+MAX_ISSUED: Final = 256
+"""The sets of headers of a login call that are remembered: a server may replace a cookie in each response."""
 
 _SENT_KEY: Final = re.compile(r"([A-Za-z0-9_-]{1,64})\.([A-Za-z0-9_-]{16,256})")
 _UNKNOWN_KEY_SHA256: Final = hashlib.sha256(b"nobody has this key").hexdigest()
@@ -93,10 +100,14 @@ def _resolve(secrets: SecretReader, name: str, value: str | None, key: str) -> s
         raise Unauthorized(str(error), code="D432") from error
 
 
+def resolver(secrets: SecretReader, spec: AuthSpec) -> Resolve:
+    return partial(_resolve, secrets, spec.name)
+
+
 class _OutboundLogin(_Login):
     def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
         super().__init__(spec)
-        self._resolve = partial(_resolve, secrets, spec.name)
+        self._resolve = resolver(secrets, spec)
 
 
 class StaticLogin(_OutboundLogin):
@@ -147,6 +158,92 @@ class OAuth2Login(_Login):
 
     async def headers(self) -> Mapping[str, str]:
         return {"Authorization": f"Bearer {await self.tokens.get(self._post_form or self.tokens.last_client)}"}
+
+
+class CallLogin(_Login):
+    """The kind login, for one component. All components share the tickets, and each sends the login call with its own
+    client. `base` is the login that `auth` names."""
+
+    def __init__(self, tickets: Tickets, base: Auth | None) -> None:
+        super().__init__(tickets.spec)
+        self.tickets = tickets
+        self.base = base
+        self.keeps_cookies = tickets.spec.call.cookies
+        self._send: SendCall | None = None
+        self._issued: deque[tuple[Ticket, Mapping[str, str]]] = deque(maxlen=MAX_ISSUED)
+
+    def set_token_client(self, post: PostForm, /) -> None:
+        if self.base is not None:
+            self.base.set_token_client(post)
+
+    def set_call_client(self, send: SendCall, /) -> None:
+        self._send = send
+
+    def invalidate_token(self) -> None:
+        self.tickets.invalidate(self.tickets.current)
+
+    async def headers(self) -> Mapping[str, str]:
+        return (await self.issue())[1]
+
+    async def issue(self) -> tuple[Ticket, Mapping[str, str]]:
+        """A valid ticket, and the headers of a request with it. Raises Unauthorized or Unavailable."""
+        if self._send is None:
+            reason = f"[auth.{self._name}] is a login call, which only the adapters http, soap and poll have"
+            raise Unauthorized(reason, code="D432")
+        base = {} if self.base is None else await self.base.headers()
+        try:
+            ticket = await self.tickets.get(self._send, base)
+        except Unauthorized:
+            if self.base is not None:
+                self.base.invalidate_token()
+            raise
+        issued = (ticket, merge_headers(base, ticket.all_headers()))
+        if not self._issued or self._issued[-1] != issued:
+            self._issued.append(issued)
+        return issued
+
+    def attempt(self, headers: Mapping[str, str], /) -> CallAttempt | None:
+        """None for a request that does not carry this login."""
+        for ticket, issued in reversed(self._issued):
+            if issued.items() <= headers.items():
+                return CallAttempt(self, ticket, issued)
+        return None
+
+    def hidden_values(self) -> list[str]:
+        """The values of the last two sets of headers: a request may have been sent with both."""
+        values: list[str] = []
+        for ticket, issued in islice(reversed(self._issued), 2):
+            values += [*ticket.hidden_values(), *(value.split(" ", 1)[-1] for value in issued.values())]
+        return values
+
+
+class CallAttempt:
+    """The login of one request, which may be sent a second time with a new ticket."""
+
+    def __init__(self, login: CallLogin, ticket: Ticket, issued: Mapping[str, str]) -> None:
+        self._login = login
+        self._ticket = ticket
+        self._issued = issued
+
+    def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
+        tickets = self._login.tickets
+        tickets.store_cookies(self._ticket, headers)
+        if not tickets.is_refusal(status, headers, read_body):
+            return False
+        if status == 401 and self._login.base is not None and self._ticket is tickets.current:
+            self._login.base.invalidate_token()
+        tickets.invalidate(self._ticket)
+        return True
+
+    async def renew(self, headers: Mapping[str, str], /) -> Mapping[str, str]:
+        others = {name: value for name, value in headers.items() if name not in self._issued}
+        self._ticket, self._issued = await self._login.issue()
+        return merge_headers(others, self._issued)
+
+    def refusal(self, status: int, body: bytes, /) -> Unauthorized:
+        evidence = without_secrets(body, self._login.hidden_values())[:MAX_EVIDENCE_BYTES]
+        name = self._login.tickets.spec.name
+        return Unauthorized(f"answered {status}, and so refused the session of [auth.{name}]", evidence=evidence)
 
 
 # --- inbound ----------------------------------------------------------------------------------------------------------
@@ -271,8 +368,11 @@ def open_auth(
     clock_or_system = SystemClock() if clock is None else clock
     match spec.kind:
         case "oauth2":
-            resolve = partial(_resolve, secrets, spec.name)
+            resolve = resolver(secrets, spec)
             return OAuth2Login(Tokens(spec, resolve, clock_or_system, bus_data_folder(data) / TOKENS_FOLDER), post)
+        case "login":
+            base = None if spec.base is None else open_auth(spec.base, secrets, post, data=data, clock=clock)
+            return CallLogin(Tickets(spec, resolver(secrets, spec), clock_or_system), base)
         case "ntlm":
             return NtlmLogin(spec, secrets)
         case "api-key":
@@ -338,6 +438,8 @@ def _open_token_check(
 
 def for_component(auth: Auth | None) -> Auth | None:
     """The login as one component gets it: its token client has the component's certificates and proxy."""
+    if isinstance(auth, CallLogin):
+        return CallLogin(auth.tickets, for_component(auth.base))
     return OAuth2Login(auth.tokens) if isinstance(auth, OAuth2Login) else auth
 
 
@@ -345,3 +447,5 @@ async def finish_auth(auth: Auth) -> None:
     """Waits until the login has saved a refresh token that is on its way."""
     if isinstance(auth, OAuth2Login):
         await auth.tokens.finish()
+    elif isinstance(auth, CallLogin) and auth.base is not None:
+        await finish_auth(auth.base)

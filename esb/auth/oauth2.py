@@ -1,4 +1,4 @@
-"""The login `oauth2`: gets access tokens by client credentials or by a refresh token (RFC 6749, 4.4 and 6)."""
+"""The login `oauth2`: gets access tokens by client credentials, a refresh token or an assertion (RFC 6749 and 7523)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import os
 from base64 import b64encode
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +15,8 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
+from esb.auth.assertions import JWT_CLIENT, JWT_GRANT, has_scope_in_assertion, sign_assertion
+from esb.auth.secret_texts import Resolve, SecretTexts, without_secrets
 from esb.clock import Clock
 from esb.config.durable_write import fsync_folder, try_lock
 from esb.config.model import AuthSpec
@@ -29,6 +31,7 @@ TOKEN_MARGIN_S: Final = 60.0
 """A token is renewed this long before it expires, or after nine tenths of its lifetime when that is later."""
 DEFAULT_LIFETIME_S: Final = 300.0
 _TRANSIENT_ERRORS: Final = ("temporarily_unavailable", "server_error", "slow_down")
+_SECRET_FIELDS: Final = ("refresh_token", "assertion", "client_assertion", "code", "code_verifier")
 
 
 class AccessToken(Struct, frozen=True):
@@ -46,17 +49,18 @@ class Grant(Struct, frozen=True):
 
 class GrantFile:
     """Keeps the refresh token that a provider has given in exchange for the configured one. The file is named by the
-    hash of the configured token, so a new secret begins anew, and logins with the same secret share it."""
+    hash of the configured token, so a new secret begins anew, and logins with the same secret share it. A token of
+    `esb consent` has no configured one, and its file is named by the hash of `consent`."""
 
-    def __init__(self, folder: Path, configured: str) -> None:
+    def __init__(self, folder: Path, configured: str, consent: str = "") -> None:
         self._configured = configured
-        self._path = folder / f"{hashlib.sha256(configured.encode()).hexdigest()[:32]}.json"
+        self._path = folder / f"{hashlib.sha256((configured or consent).encode()).hexdigest()[:32]}.json"
         self._unsaved: Grant | None = None
 
     @asynccontextmanager
-    async def locked(self) -> AsyncIterator[Grant]:
-        """Yields the grant, and keeps other processes out: a refresh token may be valid for one use only. Raises
-        Unavailable."""
+    async def locked(self, *, replaces: bool = False) -> AsyncIterator[Grant]:
+        """Yields the grant, and keeps other processes out: a refresh token may be valid for one use only. The file is
+        not read by a caller that `replaces` it. Raises Unavailable."""
         try:
             self._path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -65,7 +69,7 @@ class GrantFile:
                     await asyncio.sleep(LOCK_POLL_S)
                 if self._unsaved is not None:
                     await self.save(self._unsaved)
-                yield self._read()
+                yield Grant("") if replaces else self._read()
         except OSError as error:
             raise Unavailable(
                 f"the refresh token cannot be kept in {self._path}: {error.strerror}", code="D880"
@@ -85,7 +89,8 @@ class GrantFile:
         except StoreError as error:
             raise Unavailable(f"the refresh token cannot be read: {error}", code="D880") from error
         except msgspec.DecodeError as error:
-            reason = f"{self._path} is damaged; put a new refresh token into the secret"
+            advice = "put a new refresh token into the secret" if self._configured else "run `esb consent` again"
+            reason = f"{self._path} is damaged; {advice}"
             raise Unavailable(reason, code="D880") from error
 
     def _write(self, grant: Grant) -> None:
@@ -105,10 +110,9 @@ def _open_private(path: str, flags: int) -> int:
 
 class Tokens:
     """The access token of one `[auth.NAME]`. It is cached until shortly before it expires or until a peer refuses it.
-    Concurrent callers share one token request. `resolve` reads a value and names its key in an error. `folder` keeps
-    the refresh tokens."""
+    Concurrent callers share one token request. `folder` keeps the refresh tokens."""
 
-    def __init__(self, spec: AuthSpec, resolve: Callable[[str | None, str], str], clock: Clock, folder: Path) -> None:
+    def __init__(self, spec: AuthSpec, resolve: Resolve, clock: Clock, folder: Path) -> None:
         self.spec = spec
         self.last_client: PostForm | None = None
         self._resolve = resolve
@@ -139,8 +143,18 @@ class Tokens:
 
     async def finish(self) -> None:
         """Waits until a refresh token that is on its way has been saved."""
-        if self._renewals and self.spec.refresh_token is not None:
+        if self._renewals and self.spec.keeps_refresh_token:
             await asyncio.wait(self._renewals)
+
+    async def redeem(self, post: PostForm, code: Mapping[str, str]) -> None:
+        """Exchanges the code of a user's consent, and saves the refresh token. Raises Unauthorized or Unavailable."""
+        file = self._grant_file()
+        async with file.locked(replaces=True):
+            fields = await self._ask(post, {"grant_type": "authorization_code", **code})
+            if not isinstance(token := fields.get("refresh_token"), str) or not token:
+                advice = 'add offline_access to scope, or "?access_type=offline&prompt=consent" to authorize'
+                raise Unauthorized(f"the provider gave no refresh token; {advice}", code="D522")
+            await file.save(Grant(token))
 
     def _end_renewal(self, renewal: asyncio.Task[str]) -> None:
         self._renewals.discard(renewal)
@@ -153,18 +167,29 @@ class Tokens:
 
     async def _renew(self, post: PostForm) -> str:
         if self._token is None or not self._is_valid(self._token):
-            if self.spec.refresh_token is None:
-                requested_at = self._clock.now()
-                self._token = _read_token(await self._ask(post, {"grant_type": "client_credentials"}), requested_at)
+            if self.spec.keeps_refresh_token:
+                self._token = await self._refresh(post)
             else:
-                self._token = await self._refresh(post, self._resolve(self.spec.refresh_token, "refresh_token"))
+                requested_at = self._clock.now()
+                grant = "client_credentials" if self.spec.token_request.grant is None else JWT_GRANT
+                self._token = _read_token(await self._ask(post, {"grant_type": grant}), requested_at)
         return self._token.text
 
-    async def _refresh(self, post: PostForm, configured: str) -> AccessToken:
+    def _grant_file(self) -> GrantFile:
+        spec = self.spec
+        configured = "" if spec.refresh_token is None else self._resolve(spec.refresh_token, "refresh_token")
+        consent = f"consent {spec.name} {spec.value} {spec.id}"
+        return self._files.setdefault(configured, GrantFile(self._folder, configured, consent))
+
+    async def _refresh(self, post: PostForm) -> AccessToken:
         """Takes the token of another worker, or asks for one. A new refresh token is on disk before this returns."""
-        file = self._files.setdefault(configured, GrantFile(self._folder, configured))
-        purpose = f"{self.spec.value} {self.spec.id} {self.spec.scope or ''}"
+        file, request = self._grant_file(), self.spec.token_request
+        more = "".join(f" {name}={value}" for name, value in {**request.api_fields, **request.form}.items())
+        purpose = f"{self.spec.value} {self.spec.id} {self.spec.scope or ''}{more}"
         async with file.locked() as grant:
+            if not grant.refresh_token:
+                name = self.spec.name
+                raise Unauthorized(f"[auth.{name}] has no refresh token yet; run `esb consent {name}`", code="D522")
             token = grant.access_tokens.get(purpose)
             if token is not None and self._is_valid(token):
                 return token
@@ -176,39 +201,48 @@ class Tokens:
                 await file.save(Grant(str(fields.get("refresh_token") or grant.refresh_token), tokens))
             return tokens[purpose]
 
-    async def _ask(self, post: PostForm, form: dict[str, str]) -> Mapping[str, Any]:
+    async def _ask(self, post: PostForm, grant: Mapping[str, str]) -> Mapping[str, Any]:
         """The fields of a response that is no refusal. Providers want the client's login in a header or in the form, so
-        the other place is tried after a refusal: at once if the refusal names a field of the client."""
-        if self.spec.scope:
-            form["scope"] = self.spec.scope
+        the other place is tried after a refusal: at once if the refusal names a field of the client, or if no later
+        request follows."""
+        texts = SecretTexts(self._resolve)
         for _ in range(2):
-            status, body = await self._post(post, form)
+            form, headers = self._build_request(grant, texts)
+            texts.values.update(form[name] for name in _SECRET_FIELDS if name in form)
+            try:
+                status, body = await post(self.spec.value, form, headers)
+            except DeliveryError as error:  # always Unavailable, since nothing was sent to the target
+                raise Unavailable(f"the token endpoint: {error}", code="D433") from error
             fields = _fields_of(body)
             if status == 200 and ("error" not in fields or fields.get("access_token")):
                 return fields
             if status not in (400, 401) or self.spec.secret is None or fields.get("error") == "invalid_grant":
                 break
             self._is_secret_in_form = not self._is_secret_in_form
-            if b"client_" not in body:
+            if b"client_" not in body and "code" not in grant:
                 break
-        if "refresh_token" in form:
-            body = body.replace(form["refresh_token"].encode(), b"***")
-        raise _refusal(status, body)
+        raise _refusal(status, body, texts.values)
 
-    async def _post(self, post: PostForm, form: Mapping[str, str]) -> tuple[int, bytes]:
-        """Posts with the client's login. Every failure is Unavailable, since nothing was sent to the target."""
-        identity, headers = self._resolve(self.spec.id, "id"), {}
-        if self.spec.secret is None and self.spec.refresh_token is not None:
-            form = {**form, "client_id": identity}
-        elif self._is_secret_in_form:
-            form = {**form, "client_id": identity, "client_secret": self._resolve(self.spec.secret, "secret")}
-        else:
-            login = f"{quote(identity, safe='')}:{quote(self._resolve(self.spec.secret, 'secret'), safe='')}"
-            headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
-        try:
-            return await post(self.spec.value, form, headers)
-        except DeliveryError as error:
-            raise Unavailable(f"the token endpoint: {error}", code="D433") from error
+    def _build_request(self, grant: Mapping[str, str], texts: SecretTexts) -> tuple[dict[str, str], dict[str, str]]:
+        """The form and the headers, with the client's login. An assertion is valid for one request."""
+        spec, request = self.spec, self.spec.token_request
+        form, headers = dict(grant), texts.fields(request.headers)
+        if spec.scope and "code" not in grant and not has_scope_in_assertion(spec, self._resolve):
+            form["scope"] = spec.scope
+        if request.private_key is not None:
+            assertion = sign_assertion(spec, self._resolve, self._clock.now())
+            of_client = {"client_assertion_type": JWT_CLIENT, "client_assertion": assertion}
+            form |= of_client if request.grant is None else {"assertion": assertion}
+        if spec.secret is not None:
+            identity, secret = self._resolve(spec.id, "id"), self._resolve(spec.secret, "secret")
+            if self._is_secret_in_form:
+                form |= {"client_id": identity, "client_secret": secret}
+            else:
+                login = f"{quote(identity, safe='')}:{quote(secret, safe='')}"
+                headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+        elif request.grant is None:
+            form["client_id"] = self._resolve(spec.id, "id")
+        return form | texts.fields({**request.api_fields, **request.form}), headers
 
 
 def _fields_of(body: bytes) -> Mapping[str, Any]:
@@ -225,10 +259,15 @@ def _read_token(fields: Mapping[str, Any], requested_at: float) -> AccessToken:
         raise Unavailable("the response of the token endpoint has no token", code="D433") from error
     if not (isinstance(text, str) and text and text.isascii() and text.isprintable()):
         raise Unavailable("the response of the token endpoint has no usable token", code="D433")
-    return AccessToken(text, requested_at + lifetime_s - min(TOKEN_MARGIN_S, lifetime_s / 10))
+    return AccessToken(text, renewal_time(requested_at, lifetime_s))
 
 
-def _refusal(status: int, body: bytes) -> DeliveryError:
+def renewal_time(requested_at: float, lifetime_s: float) -> float:
+    return requested_at + lifetime_s - min(TOKEN_MARGIN_S, lifetime_s / 10)
+
+
+def _refusal(status: int, body: bytes, secrets: Iterable[str]) -> DeliveryError:
+    body = without_secrets(body, secrets)
     name = _fields_of(body).get("error")
     text = f"the token endpoint answered {status}" + (f": {one_line(name)}" if isinstance(name, str) else "")
     if status in (408, 429) or status >= 500 or name in _TRANSIENT_ERRORS:

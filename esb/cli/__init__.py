@@ -46,6 +46,7 @@ GROUPS: Final = {
         "key": ("secrets", "Create API keys"),
         "user": ("users", "Make keys and password hashes for users"),
         "secrets": ("secrets", "List secrets without their values"),
+        "consent": ("consent", "Get the first refresh token of a login through the browser"),
         "doctor": ("doctor", "Check the machine, the configuration and the store"),
     },
     "Monitoring": {

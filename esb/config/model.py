@@ -14,6 +14,7 @@ from msgspec import Meta, Struct, field
 from esb.config.map_fields import MapSpec as MapSpec
 from esb.config.policies.alerts import Alert, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
+from esb.config.policies.logins import LoginCall, TokenRequest
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.policies.retry import RetryPolicy
 from esb.config.tables.decision import Decision
@@ -527,8 +528,8 @@ class AuthSpec(Struct, frozen=True, kw_only=True):
 
     name: str
     place: Place
-    kind: Literal["bearer", "basic", "oauth2", "header", "ntlm", CallerKind]
-    value: str = ""  # bearer: secret; header: its name; oauth2: token URL; ntlm: user; api-key: keys file
+    kind: Literal["bearer", "basic", "oauth2", "header", "ntlm", "login", CallerKind]
+    value: str = ""  # bearer: secret; header: its name; oauth2, login: URL; ntlm: user; api-key: keys file
     user: str | None = None
     password: str | None = None
     id: str | None = None
@@ -536,6 +537,15 @@ class AuthSpec(Struct, frozen=True, kw_only=True):
     scope: str | None = None
     refresh_token: str | None = None
     check: CallerCheck = CallerCheck()
+    token_request: TokenRequest = TokenRequest()
+    call: LoginCall = LoginCall()
+    base: AuthSpec | None = None  # login: the one that its `auth` names
+
+    @property
+    def keeps_refresh_token(self) -> bool:
+        """Whether it has a refresh token in the data folder."""
+        own = self.refresh_token is not None or self.token_request.authorize is not None
+        return own or (self.base is not None and self.base.keeps_refresh_token)
 
     @property
     def checks_callers(self) -> bool:

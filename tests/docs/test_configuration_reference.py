@@ -165,6 +165,18 @@ BESIDE = {
         f"auth {key}": '[auth.x]\njwks = "file:k"\nissuer = "i"\naudience = "a"\n{line}'
         for key in ("algorithms", "caller_claim", "scope_claim", "ca")
     },
+    **{
+        f"auth {key}": '[auth.x]\noauth2 = "https://x/t"\nid = "u"\nprivate_key = "secret:erp"\n{line}'
+        for key in ("authorize", "resource", "grant", "algorithm", "key_id", "thumbprint", "claims")
+    },
+    "auth private_key": '[auth.x]\noauth2 = "https://x/t"\nid = "u"\n{line}',
+    **{
+        f"auth {key}": '[auth.x]\nlogin = "POST https://x/"\n{line}'
+        for key in ("form", "json", "headers", "ok", "send", "lifetime", "refused")
+    },
+    "auth body": '[auth.x]\nlogin = "POST https://x/"\nheaders.Content-Type = "text/xml"\n{line}',
+    "auth cookies": '[auth.x]\nlogin = "POST https://x/"\nsend.X-Id = "{{body}}"\n{line}',
+    "auth auth": '[auth.erp-user]\nbearer = "secret:erp"\n[auth.x]\nlogin = "POST https://x/"\n{line}',
     "auth introspection": '[auth.x]\nid = "u"\nsecret = "secret:erp"\n{line}',
     "auth scopes": '[auth.x]\napi-key = "file:keys"\n{line}',
     "auth ldap": '[auth.x]\nbase = "dc=a"\n{line}',

@@ -14,6 +14,7 @@ import pytest
 from support import scripted_registry
 from support.debezium import parcel_changes
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
+from support.logins import SapGateway
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.gnupg import PASSPHRASE, gnupg
@@ -198,6 +199,14 @@ def test_the_job_debezium_to_a_table(reader: Reader, kafka: Kafka, monkeypatch: 
         kafka.produce(kafka.make_topic("depot.public.parcels", 2), parcel_changes(registry))
         job(reader, "debezium-to-a-table", {2: lambda: block_until(has_last_row, seconds=120)})
         assert "quarantine" not in reader.terminal.type("esb messages").text
+
+
+def test_the_job_sap_odata(reader: Reader) -> None:
+    with SapGateway("password-of-esb").serving() as sap:
+        reader.ports["9001"] = sap.server_port
+        job(reader, "sap-odata", {2: sap.sessions.clear})
+    assert [json.loads(body)["PurchaseOrderByCustomer"] for body in sap.created] == ["A-1", "A-2"]
+    assert sap.fetches == 2
 
 
 def test_the_job_zip_to_rolling_csv(reader: Reader) -> None:

@@ -291,7 +291,7 @@ class Linter:
             message = (
                 f"{message_prefix(spec.place)}[auth.{auth.name}] has the keys of senders and is not for outgoing calls"
             )
-            hint = "for outgoing calls write bearer, basic, oauth2, header or ntlm"
+            hint = "for outgoing calls write bearer, basic, oauth2, header, login or ntlm"
         self._diagnostics.add((*spec.place, "auth"), "E188", message, hint)
 
     def _check_steps(self, steps: Sequence[StepSpec]) -> None:

@@ -25,7 +25,7 @@ from esb.plugin.remote import Remote
 ContextOf = Callable[[ComponentSpec, str], Context]
 
 _URL_KEYS: Final = {
-    "auth": ("oauth2", "jwks", "introspection", "ldap", "oidc"),
+    "auth": ("oauth2", "login", "jwks", "introspection", "ldap", "oidc"),
     "bus": ("otlp",),
     "notify": ("webhook", "url", "smtp", "proxy"),
 }
@@ -97,6 +97,8 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
     for section, keys in _URL_KEYS.items():
         for place, value in leaves(config.raw_values.get(section), (section,)):
             key = place[-2] if isinstance(place[-1], int) else place[-1]
+            if key == "login":  # a method and a URL; a field of its body may have this name too
+                value = str(value).rpartition(" ")[2] if len(place) == 3 else ""
             if key in keys and "://" in str(value):
                 yield place, Remote.of_url(str(value))
     scheme, _, rest = config.bus.broker.partition("://")

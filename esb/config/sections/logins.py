@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from esb.config.model import AuthSpec, CallerCheck, Place
 from esb.config.sections.caller_logins import CALLER_KEYS, STRUCTURED_KEYS, read_caller_check
+from esb.config.sections.login_requests import REQUEST_KEYS, with_base, with_request
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
@@ -16,11 +17,12 @@ from esb.plugin.extras import install_hint
 from esb.plugin.secret_readers import SecretReader, reference_to
 
 _REFERENCE: Final = re.compile(r"(env|file|credential):.+")
-_KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", *CALLER_KEYS)
+_KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", "login", *CALLER_KEYS)
 LOGIN_KEYS: Final = {
     "bearer": {"bearer"},
     "basic": {"basic", "user", "password"},
-    "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token"},
+    "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token", *REQUEST_KEYS["oauth2"]},
+    "login": {"login", "user", "password", *REQUEST_KEYS["login"]},
     "header": {"header", "secret", "value"},
     "ntlm": {"ntlm", "password"},
     **CALLER_KEYS,
@@ -28,7 +30,8 @@ LOGIN_KEYS: Final = {
 _SECRET_KEYS: Final = {
     "bearer": ("bearer",),
     "basic": ("password",),
-    "oauth2": ("secret", "refresh_token"),
+    "oauth2": ("secret", "refresh_token", "private_key"),
+    "login": ("password",),
     "header": ("secret", "value"),
     "ntlm": ("password",),
     "introspection": ("secret",),
@@ -85,14 +88,15 @@ def read_auth(value: Mapping[str, Any], secrets: Mapping[str, str], diagnostics:
         kinds = [kind for kind in _KINDS if isinstance(content, Mapping) and kind in content]
         if len(kinds) == 1:
             _check_login(kinds[0], content, secrets, place, diagnostics)
-            result[name] = _build_auth(name, kinds[0], content, place, diagnostics)
+            spec = _build_auth(name, kinds[0], content, place, diagnostics)
+            result[name] = with_request(spec, content, secrets, diagnostics)
         else:
             message = "has no login method" if not kinds else f"has {' and '.join(kinds)}"
             diagnostics.add(
                 place, "E171", f'auth "{name}" {message}', f"it has exactly one of {', '.join(_KINDS)}", key=True
             )
             result[name] = AuthSpec(name=name, place=place, kind="bearer")
-    return result
+    return {name: with_base(spec, result, diagnostics) for name, spec in result.items()}
 
 
 def _check_login(
@@ -103,6 +107,8 @@ def _check_login(
     for key, item in content.items():
         if key not in LOGIN_KEYS[kind]:
             keys.add_unknown_key(diagnostics, place, key, suggest_name(key, LOGIN_KEYS[kind]), prefix)
+        elif key in REQUEST_KEYS.get(kind, ()) and not (key == "private_key" and isinstance(item, str)):
+            continue
         elif key in STRUCTURED_KEYS:
             for name, text in item.items() if isinstance(item, Mapping) else ():
                 if isinstance(text, str) and (key == "users" or text.startswith("secret:")):
@@ -125,8 +131,14 @@ def _check_login(
 
 def missing_login_keys(kind: str, content: Mapping[str, Any]) -> list[str]:
     needed = set(_REQUIRED_KEYS.get(kind, ()))
-    if (kind == "header" and "value" in content) or (kind == "oauth2" and "refresh_token" in content):
+    if kind == "header" and "value" in content:
         needed.discard("secret")
+    if kind == "oauth2":
+        has_own_grant = isinstance(content.get("form"), Mapping) and "grant_type" in content["form"]
+        if has_own_grant or not content.keys().isdisjoint(("refresh_token", "authorize", "private_key", "grant")):
+            needed.discard("secret")
+        if "grant" in content:  # the key of a service account has the id
+            needed.discard("id")
     if kind == "basic" and content["basic"] is True:
         needed.add("user")
     return sorted(needed - content.keys())

@@ -103,7 +103,9 @@ def describe_probe(probe: ProbeSpec) -> dict[str, Fact]:
 
 def describe_auth(auth: AuthSpec) -> dict[str, Fact]:
     """All settings of a login."""
-    return describe_struct(auth, (*_IDENTITY_FIELDS, "check")) | describe_struct(auth.check)
+    facts = describe_struct(auth, (*_IDENTITY_FIELDS, "check", "token_request", "call", "base"))
+    request = auth.call if auth.kind == "login" else auth.token_request if auth.kind == "oauth2" else auth.check
+    return facts | describe_struct(request)
 
 
 def describe_user(user: UserSpec) -> dict[str, Fact]:

@@ -22,6 +22,7 @@ from esb.config.sections import short_forms as forms
 from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.case_file import CaseFileOptions
 from esb.config.sections.decisions import DecisionOptions
+from esb.config.sections.login_requests import MAPPING_KEYS
 from esb.config.sections.lookups import LookupOptions
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
@@ -264,7 +265,7 @@ def _array_item_schema(kind: type[Struct], section: str) -> Schema:
 
 
 def _auth_keys() -> Schema:
-    structured = {key: {"type": ["object", "array", "string"]} for key in STRUCTURED_KEYS}
+    structured = {key: {"type": ["object", "array", "string"]} for key in (*STRUCTURED_KEYS, *MAPPING_KEYS)}
     return _described_keys("auth") | _add_descriptions("auth", structured)
 
 

@@ -294,7 +294,7 @@ class BusServices(Services):
                     spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
                     authenticators=self.registry.authenticators, report=partial(self.gate.report_outage, spec.name),
                 )  # fmt: skip
-                if spec.refresh_token is not None:
+                if spec.keeps_refresh_token:
                     self._stack.push_async_callback(finish_auth, self.auths[spec.name])
 
     async def authenticate(
@@ -419,7 +419,7 @@ class BusServices(Services):
         spec = self.config.auth.get(name)
         if spec is None:
             raise OptionError("auth", f"the configuration has no [auth.{name}]")
-        if spec.kind == "ntlm" or spec.checks_callers or spec.refresh_token is not None:
+        if spec.kind in ("ntlm", "login") or spec.checks_callers or spec.keeps_refresh_token:
             hint = "write basic, bearer, header, or oauth2 without a refresh token"
             raise OptionError("auth", f"[auth.{name}] is no login for a schema registry", hint, code="E188")
         return open_auth(spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock)

@@ -10,7 +10,9 @@ from weakref import WeakSet
 
 from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
 from esb_plugins.adapters.http.connection import ClientConnection, Response
+from esb_plugins.adapters.http.login_session import LoginSession, open_login_session
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Context, Unauthorized
 
@@ -44,9 +46,12 @@ class Request(Struct, frozen=True):
 
 
 class Session:
-    """Sends requests with the cookies that the server has set, and with the login NTLM. Each of them is optional."""
+    """Sends requests with the cookies that the server has set, and with NTLM or a login call. Each is optional."""
 
-    def __init__(self, client: Client, cookies: Cookies | None, login: NtlmAuth | None) -> None:
+    def __init__(
+        self, client: Client, cookies: Cookies | None, login: NtlmAuth | None, calls: LoginSession | None = None
+    ) -> None:
+        self._calls = calls
         self._client = client
         self._cookies = cookies
         self._login = login
@@ -54,7 +59,8 @@ class Session:
         self._scheme = "NTLM"
 
     def cookie_values(self) -> list[str]:
-        return [] if self._cookies is None else self._cookies.values()
+        fetched = [] if self._calls is None else self._calls.login.hidden_values()
+        return [*fetched, *([] if self._cookies is None else self._cookies.values())]
 
     async def send(
         self,
@@ -71,6 +77,15 @@ class Session:
         if self._login is not None and not isinstance(body, bytes):
             body = b"".join([chunk async for chunk in body])
         request = Request(method, url, headers, body, size, asyncio.get_running_loop().time() + seconds, limit)
+        if self._calls is None:
+            return await self._send(request)
+        return await self._calls.send(
+            lambda renewed: self._send(replace(request, headers=renewed)), headers, request.deadline,
+            can_repeat=isinstance(body, bytes),
+        )  # fmt: skip
+
+    async def _send(self, request: Request) -> Response:
+        url = request.url
         connection = await self._acquire(request)
         try:
             if self._login is None or connection in self._logged_in:
@@ -138,12 +153,13 @@ class Session:
 
 
 async def open_session(client: Client, cookies: bool | str, context: Context) -> Session | None:
-    """None for a component without cookies and NTLM. `cookies` is the option: all components that give it the same name
-    share one jar."""
+    """None for a component without cookies, NTLM and a login call. `cookies` is the option: all components that give it
+    the same name share one jar."""
     login = context.auth if isinstance(context.auth, NtlmAuth) else None
-    if not cookies:
-        return None if login is None else Session(client, None, login)
+    calls = open_login_session(client, context.auth, context)
+    if not cookies or (calls is not None and calls.login.keeps_cookies):
+        return None if login is None and calls is None else Session(client, None, login, calls)
     from esb_plugins.adapters.http.cookies import Cookies
 
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))
-    return Session(client, jar, login)
+    return Session(client, jar, login, calls)

@@ -1,0 +1,139 @@
+"""Signed assertions (RFC 7523): a JWT that proves the client, or that is itself the grant."""
+
+from __future__ import annotations
+
+import re
+import uuid
+import warnings
+from base64 import urlsafe_b64encode
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.auth.secret_texts import Resolve, SecretTexts
+from esb.config.model import AuthSpec
+from esb.errors import Unauthorized
+
+if TYPE_CHECKING:
+    from joserfc.jwk import ECKey, RSAKey
+
+JWT_GRANT: Final = "urn:ietf:params:oauth:grant-type:jwt-bearer"
+JWT_CLIENT: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+BACKDATED_S: Final = 10
+"""Some providers refuse an assertion that is a second ahead of their clock; Keycloak one that is a minute old."""
+LIFETIME_S: Final = 180
+"""Salesforce takes three minutes at most, SMART on FHIR five."""
+
+_PRIVATE_KEY: Final = re.compile(r"-----BEGIN ([A-Z ]{0,20}PRIVATE KEY)-----.+?-----END \1-----", re.DOTALL)
+_CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+_BY_CURVE: Final = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
+
+
+class SigningKey(Struct, frozen=True):
+    """A private key, with the fields of the JWT's header that its file gives. `account` is the address of a service
+    account."""
+
+    key: RSAKey | ECKey
+    header: Mapping[str, str]
+    account: str | None = None
+
+
+def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
+    """A JWT for one token request. Raises Unauthorized."""
+    from joserfc import jws
+    from joserfc.errors import JoseError
+
+    request, texts = spec.token_request, SecretTexts(resolve)
+    signing = _signing_key(spec, resolve)
+    header = {"typ": "JWT", **signing.header}
+    if request.algorithm is not None:
+        header["alg"] = request.algorithm
+    if request.key_id is not None:
+        header["kid"] = texts.text(request.key_id)
+    if request.thumbprint is not None:
+        header |= _thumbprint_field(bytes.fromhex(request.thumbprint.replace(":", "")))
+    issuer, issued = resolve(spec.id or signing.account, "id"), int(now) - BACKDATED_S
+    claims = {"iss": issuer, "aud": spec.value, "iat": issued, "nbf": issued, "exp": issued + LIFETIME_S}
+    claims["jti"] = str(uuid.uuid4())
+    if signing.account is None:
+        claims["sub"] = issuer
+    elif spec.scope:
+        claims["scope"] = spec.scope
+    payload = msgspec.json.encode(claims | texts.tree(request.claims))
+    try:
+        return jws.serialize_compact(header, payload, signing.key, algorithms=[header["alg"]])
+    except (JoseError, ValueError) as error:
+        reason = f"the private_key of [auth.{spec.name}] cannot sign with {header['alg']}"
+        raise Unauthorized(reason, code="D523") from error
+
+
+def has_scope_in_assertion(spec: AuthSpec, resolve: Resolve) -> bool:
+    """Whether the key is that of a service account, whose provider reads the scope from the assertion."""
+    return spec.token_request.grant is not None and _signing_key(spec, resolve).account is not None
+
+
+def _signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
+    from joserfc.errors import JoseError
+
+    try:
+        return _read_key(resolve(spec.token_request.private_key, "private_key"))
+    except (JoseError, ValueError, TypeError, KeyError):  # their texts may quote the key
+        forms = "an RSA or EC key without a passphrase, as PEM, as JWK or as the JSON of a service account"
+        raise Unauthorized(f"the private_key of [auth.{spec.name}] is not {forms}", code="D523") from None
+
+
+@lru_cache(maxsize=16)
+def _read_key(text: str) -> SigningKey:
+    """Cached, since the check of an RSA key takes a tenth of a second."""
+    if not text.lstrip().startswith("{"):
+        return _read_pem(text)
+    fields = msgspec.json.decode(text, type=dict[str, Any])
+    if "private_key" in fields:
+        found = _read_pem(str(fields["private_key"]))
+        key_id = {"kid": str(fields["private_key_id"])} if "private_key_id" in fields else {}
+        return SigningKey(found.key, {**found.header, **key_id}, fields.get("client_email"))
+    for jwk in msgspec.convert(fields.get("keys", [fields]), list[dict[str, Any]]):
+        if "d" in jwk:
+            key = _import_key(jwk, is_rsa=jwk["kty"] == "RSA")
+            return SigningKey(key, _algorithm_field(key) | {name: jwk[name] for name in ("alg", "kid") if name in jwk})
+    raise ValueError("no private key")
+
+
+def _read_pem(text: str) -> SigningKey:
+    """A key in an environment variable often has the two characters `\\n` for a line end. A certificate of the key
+    gives the thumbprint."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import rsa
+
+    text = text.replace("\\r", "").replace("\\n", "\n")
+    if (found := _PRIVATE_KEY.search(text)) is None:
+        raise ValueError("no private key")
+    private = serialization.load_pem_private_key(found[0].encode(), None, unsafe_skip_rsa_key_validation=True)
+    key = _import_key(found[0], is_rsa=isinstance(private, rsa.RSAPrivateKey))
+    header = _algorithm_field(key)
+    for pem in _CERTIFICATE.findall(text):
+        certificate = x509.load_pem_x509_certificate(pem.encode())
+        if certificate.public_key() == private.public_key():
+            for digest in (hashes.SHA1(), hashes.SHA256()):  # a name of the certificate, not a proof
+                header |= _thumbprint_field(certificate.fingerprint(digest))
+    return SigningKey(key, header)
+
+
+def _import_key(value: str | dict[str, Any], *, is_rsa: bool) -> RSAKey | ECKey:
+    from joserfc.errors import SecurityWarning
+    from joserfc.jwk import ECKey, RSAKey
+
+    with warnings.catch_warnings(action="ignore", category=SecurityWarning):  # the provider decides on the length
+        return RSAKey.import_key(value) if is_rsa else ECKey.import_key(value)
+
+
+def _algorithm_field(key: RSAKey | ECKey) -> dict[str, str]:
+    return {"alg": "RS256" if key.key_type == "RSA" else _BY_CURVE[str(key["crv"])]}
+
+
+def _thumbprint_field(digest: bytes) -> dict[str, str]:
+    return {"x5t" if len(digest) == 20 else "x5t#S256": urlsafe_b64encode(digest).rstrip(b"=").decode()}
