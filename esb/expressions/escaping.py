@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any
@@ -49,8 +50,8 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
 
 
 def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
-    """Escapes a text. `url` percent-encodes, `html` writes entities. `header`, `file` and `topic` raise
-    ExpressionError for special characters."""
+    """Escapes a text. `url` percent-encodes, `html` writes entities, `json` backslashes. `header`, `file` and `topic`
+    raise ExpressionError for special characters."""
     if quote is None:
         return raw
     if quote == "url":
@@ -59,6 +60,8 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
         return html.escape(raw)
     if quote == "filter":
         return _escape_for_filter(raw, text, offset)
+    if quote == "json":
+        return json.dumps(raw, ensure_ascii=False)[1:-1]
     bad = next((letter for letter in raw if letter in _FORBIDDEN[quote]), None)
     if bad is None and quote == "file" and (not raw or raw[0] in ".-"):
         bad = raw[:1]

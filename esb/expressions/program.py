@@ -23,7 +23,7 @@ from esb.expressions.values import describe_value
 from esb.message.element_text import element_text
 from esb.message.path_choice import PathChoice
 
-_NO_MESSAGE = frozenset(("now", "today", "status", "reply", "i", "result", "state", "Link"))
+_NO_MESSAGE = frozenset(("now", "today", "status", "reply", "i", "result", "state", "period", "Link"))
 """Variables that are no part of a message."""
 
 EvaluateFunction = Callable[[Mapping[str, Any]], Any]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Final, Literal
+from typing import Final
 from xml.parsers import expat
 
 import msgspec
@@ -21,7 +21,7 @@ _ENCODING: Final = re.compile(rb"""\s*<\?xml\s[^>]{0,200}?\bencoding\s*=\s*["'](
 class BatchEnvelope(Struct, frozen=True):
     """The bytes before and behind the bodies."""
 
-    format: Literal["json", "xml"]
+    is_xml: bool
     head: bytes
     foot: bytes
 
@@ -43,7 +43,7 @@ class BatchEnvelope(Struct, frozen=True):
                 _check_xml(head + foot)
         except (msgspec.DecodeError, expat.ExpatError) as error:
             raise ValueError(f"it is not {'XML' if is_xml else 'JSON'}: {error}") from None
-        return BatchEnvelope("xml" if is_xml else "json", head, foot)
+        return BatchEnvelope(is_xml, head, foot)
 
 
 def xml_element(body: bytes, media_type: str) -> bytes:

@@ -203,6 +203,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "an error of `esb check`",
     ),
     # -- lists
+    "further pages": Difference(
+        "Lists",
+        "a response with a further page or the status 206, for a step, a `response` route or a `poll`",
+        "the first page is used as the whole list",
+        "the message is held; the source is down",
+    ),
     "number of results": Difference(
         "Lists",
         "`each = 'reply[i].ok'` of a `batch` of 4, for a response with 3 or 5 results",

@@ -13,6 +13,8 @@ RESPONSE_ROUTE_KEY: Final = "esb response route"
 """The route that gets the target's response."""
 VARIABLES_KEY: Final = "esb variables"
 """The encoded variables for that route. The same key in the `source` of a stored message has those it begins with."""
+FURTHER_KEY: Final = "esb further page"
+"""In the `source` of a response that is only one page of a list: the sign of that."""
 
 _MARKS: Final = frozenset((PAIR_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY))
 

@@ -140,6 +140,10 @@ PROBE_HEADER = "esb-probe"
 """Names the probe that sent a message. Only the control bus sets it; targets receive it."""
 
 
+PAGE_HEADER = "esb-page"
+"""Names the page that a step asks a target for."""
+
+
 def hops_of(headers: Mapping[str, str]) -> int:
     """The number of routes and buses in the headers of a stored message."""
     return int(headers.get(HOPS_HEADER, "0"))
@@ -426,6 +430,11 @@ class Delivery(Struct, frozen=True, kw_only=True):
     def probe(self) -> str:
         """The name of the probe that sent the message; "" for a real message."""
         return self.headers.get(PROBE_HEADER, "")
+
+    @property
+    def page(self) -> str:
+        """The page that a step asks for (`Question.page`); "" for any other delivery."""
+        return self.headers.get(PAGE_HEADER, "")
 
     async def body(self) -> bytes:
         """The whole body."""

@@ -58,7 +58,7 @@ Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days",
     "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
-    "guarded", "reply headers",
+    "guarded", "reply headers", "pages",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -72,6 +72,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "`listener`, where it has them",
     "guarded": "sources: admits only known senders without `auth`, for example by a signature",
     "reply headers": "sources: sends `Context.reply_headers` with its response to an accepted message",
+    "pages": "targets: requests the page that `Delivery.page` names, so `enrich` can have `next` and `page`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "

@@ -57,12 +57,16 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     """The `[decision.NAME]` that the step evaluates."""
     responses: Literal["", "used", "needed"] = ""
     """The step uses the responses of the targets that it asks. "needed": it fails without them."""
+    names_pages: bool = False
+    """Its requests name their page (`Question.page`), so its targets need the trait "pages"."""
     replies_to: Literal["", "sender", "other"] = ""
     """The step makes a reply (`ReplyMark`) for the sender of this message, or for the sender of another one."""
     timing: Literal["", "delays", "expires"] = ""
     """The step sets `due` or `expires` of the message."""
     varies_by_id: bool = False
     """Two messages with the same content may have different results."""
+    only_logs: bool = False
+    """The step only writes to the log, so it is left out when a stored message passes its steps again."""
     undoes: bool = False
     """After an error the step has undone its requests, so the message must not continue."""
     after_commit: bool = False

@@ -31,7 +31,7 @@ class Question(Struct, frozen=True):
 
     Only for a SerialStep: `undoes` names the request that this one undoes; such a request does not expire. `after`
     delays it by that many seconds. `number` counts the requests to the same target, from 1. `fault` is the reason why
-    the request cannot be sent."""
+    the request cannot be sent. `page` becomes `Delivery.page`, for a target with the trait "pages"."""
 
     target: str
     message: Message
@@ -39,6 +39,7 @@ class Question(Struct, frozen=True):
     after: float = 0.0
     fault: str = ""
     number: int = 1
+    page: str = ""
 
     @property
     def called(self) -> str:
@@ -65,6 +66,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     `about` is the fingerprint of the request: equal requests have the same one. `to` is the id of the message that the
     reply is for, when that message is not on its way here. `taken`: the target accepted the request without a reply.
     `unsure`: the target may have accepted it, although there is no reply. `former_to` is the text of `to` in format 1.
+    `further`: see `Reply.further`.
     """
 
     status: int = 0
@@ -77,6 +79,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     taken: bool = False
     unsure: bool = False
     former_to: str | None = None
+    further: str = ""
 
     @property
     def done(self) -> bool:

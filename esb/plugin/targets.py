@@ -11,12 +11,14 @@ from esb.message.message import Delivery
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """A reply to the sender with an HTTP status. Sources of other protocols translate the status."""
+    """A reply to the sender with an HTTP status. Sources of other protocols translate the status. `further` names the
+    sign by which the body is only one page of a list."""
 
     status: int = 200
     body: bytes = b""
     headers: Mapping[str, str] = {}
     media_type: str = "application/json"
+    further: str = ""
 
 
 class Receipt(Struct, frozen=True, kw_only=True):

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Literal
 
+from esb_plugins.steps.whole_answers import check_whole
 from msgspec import Struct, field
 
 from esb import (
     Answer,
-    Codec,
     Component,
     Context,
     Duration,
@@ -43,15 +43,16 @@ class AskOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 class Ask:
     """Adds the answers to the body. A target without an answer has no field, or null when `missing` is "null"."""
 
-    def __init__(self, options: AskOptions, key: Text | None, into: TreePath, codec: Callable[[str], Codec]) -> None:
+    def __init__(self, options: AskOptions, key: Text | None, into: TreePath, context: Context) -> None:
         self.targets = options.targets
         self.timeout = None if options.timeout is None else float(options.timeout)
         self._min_answers = {"all": len(options.targets), "first": 1}.get(str(options.need)) or int(options.need)
         self._missing = options.missing
         self._key = key
         self._into = into
-        self._codec = codec
-        self._json = codec("json")
+        self._codec = context.codec
+        self._json = context.codec("json")
+        self._format = context.config_format
 
     def asks(self, message: Message) -> Sequence[Question]:
         if self._key is None:
@@ -64,6 +65,8 @@ class Ask:
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
         answered = [name for name in self.targets if name in answers and answers[name].found]
+        for name in answered:
+            check_whole(name, answers[name], self._format)
         found = {name: answers[name].tree(self._codec) for name in answered}
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
@@ -97,7 +100,7 @@ def _effect(options: AskOptions) -> StepEffect:
 
 def _open(options: AskOptions, context: Context) -> AbstractAsyncContextManager[Ask]:
     key = None if options.key is None else context.template(options.key)
-    return nullcontext(Ask(options, key, TreePath.field(options.into, "into"), context.codec))
+    return nullcontext(Ask(options, key, TreePath.field(options.into, "into"), context))
 
 
 @hook

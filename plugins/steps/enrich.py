@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Protocol
+from typing import Annotated, Any, Final, Literal, Protocol
 
-from msgspec import Struct, field
+from esb_plugins.steps.enrich_pages import PagedEnrich
+from esb_plugins.steps.paging import check_paging
+from esb_plugins.steps.whole_answers import check_whole
+from msgspec import Meta, Struct, field
 
 from esb import (
     Answer,
-    Codec,
     Component,
     Context,
     Duration,
@@ -26,6 +29,10 @@ from esb import (
     value_for_missing,
 )
 
+MAX_PAGES: Final = 900
+"""The store can distinguish a few more requests of one step."""
+_MESSAGE_VARIABLE: Final = re.compile(r"""(?<![\w."'])(local|var|message|source|parent|part|state|reply|item)[.\[]""")
+
 
 class Lookup(Protocol):
     """The lookup that `context.lookup` returns (esb.config.tables.lookup.Lookup)."""
@@ -38,7 +45,8 @@ class Lookup(Protocol):
 class EnrichOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`source` is a lookup, or a target that responds. `key` is the key of the row, or the content of the request:
     `{body}` in the target's options. `into` is the field of the body for the result. `miss` says what happens when
-    nothing is found. A response is used again for `cache`, a "not found" response for `negative`."""
+    nothing is found. A response is used again for `cache`, a "not found" response for `negative`. With `items`
+    the result is the list of all pages; the other options are those of the source `poll`."""
 
     source: str
     key: Template = field(name="with")
@@ -46,6 +54,16 @@ class EnrichOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     miss: Any = "error"
     cache: Duration | None = None
     negative: Duration | None = None
+    # These read a page and not the message, so they are no `Expression`.
+    items: str | None = None
+    next: str | None = None
+    cursor: str | None = None
+    next_method: Literal["GET", "POST"] | None = None
+    page: str | None = None
+    first: int | None = None
+    step: int | Literal["items"] | None = None
+    end: tuple[int, ...] | None = None
+    pages: Annotated[int, Meta(ge=1, le=MAX_PAGES)] = 100
 
 
 class LookupEnrich:
@@ -87,13 +105,14 @@ class RequestEnrich:
 
     timeout = None
 
-    def __init__(self, options: EnrichOptions, key: Text, into: TreePath, codec: Callable[[str], Codec]) -> None:
+    def __init__(self, options: EnrichOptions, key: Text, into: TreePath, context: Context) -> None:
         self.targets = (options.source,)
         self._options = options
         self._key = key
         self._into = into
-        self._codec = codec
-        self._json = codec("json")
+        self._codec = context.codec
+        self._json = context.codec("json")
+        self._format = context.config_format
 
     def asks(self, message: Message) -> Sequence[Question]:
         return [Question.about(self._options.source, message, self._key.fill(message), self._json)]
@@ -105,6 +124,7 @@ class RequestEnrich:
         name = self._options.source
         answer = answers[name]
         if answer.found:
+            check_whole(name, answer, self._format)
             found = answer.tree(self._codec)
         else:
             found = value_for_missing(
@@ -121,16 +141,39 @@ class RequestEnrich:
 def _effect(options: EnrichOptions) -> StepEffect:
     is_needed = options.miss in ("error", "park")
     return StepEffect(
-        body="same", sets=(options.into,), lookup=options.source, responses="needed" if is_needed else "used"
+        body="same",
+        sets=(options.into,),
+        lookup=options.source,
+        responses="needed" if is_needed else "used",
+        names_pages=options.next is not None or (options.page is not None and not options.page.startswith("body.")),
     )
 
 
-def _open(options: EnrichOptions, context: Context) -> AbstractAsyncContextManager[LookupEnrich | RequestEnrich]:
+def _check(options: EnrichOptions) -> None:
+    check_paging(options)
+    if options.items is None and (options.next is not None or options.end is not None):
+        raise OptionError("next" if options.next else "end", "pages need items", "write items = 'body.data'")
+    if options.items is not None and (options.cache is not None or options.negative is not None):
+        raise OptionError("items", "a list of pages is not cached", "remove cache and negative")
+    for name, text in (("items", options.items), ("next", options.next), ("cursor", options.cursor)):
+        if (found := _MESSAGE_VARIABLE.search(text or "")) and not re.search(rf"\( ?{found[1]} ?,", text or ""):
+            hint = "here body, header, status and Link are those of the page"
+            raise OptionError(name, f"{name} reads a page, and cannot use {found[1]}", hint)
+
+
+def _open(
+    options: EnrichOptions, context: Context
+) -> AbstractAsyncContextManager[LookupEnrich | RequestEnrich | PagedEnrich]:
     key, into = context.template(options.key), TreePath.field(options.into, "into")
     try:
         lookup = context.lookup(options.source)
     except OptionError:
-        return nullcontext(RequestEnrich(options, key, into, context.codec))
+        if options.items is None:
+            return nullcontext(RequestEnrich(options, key, into, context))
+        name, miss, most = options.source, options.miss, options.pages
+        return nullcontext(PagedEnrich(name, key, into, miss=miss, paging=options, most=most, context=context))
+    if options.items is not None:
+        raise OptionError("items", f"{options.source} is a lookup, which has no pages", "leave items out")
     return nullcontext(LookupEnrich(lookup, key, into, options.miss))
 
 
@@ -146,6 +189,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             open=_open,
             trusted=True,
             effect=_effect,
+            check=_check,
             example='do = [{ read = "json" }, { enrich = "products", with = "{body.sku}", into = "body.product" }]',
             asks=lambda options: (options.source,),
         )

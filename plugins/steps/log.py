@@ -64,7 +64,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="text",
             open=_open,
             trusted=True,
-            effect=lambda options: StepEffect(body="same", reads_only_options=True),
+            effect=lambda options: StepEffect(body="same", reads_only_options=True, only_logs=True),
             example='do = [{ read = "json" }, { log = "order {body.id}", level = "info" }]',
         )
     ]

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any, Literal
 
 from esb_plugins.steps.cases import is_true
+from esb_plugins.steps.whole_answers import check_whole
 from msgspec import Meta, Struct, field
 
 from esb import (
     Answer,
-    Codec,
     Component,
     Context,
     Duration,
@@ -83,15 +83,14 @@ class Loop:
 class RepeatedRequest:
     """Repeats requests to a target. Each request is on disk before it is sent, and so is each answer."""
 
-    def __init__(
-        self, target: str, limit: LoopLimit, into: TreePath, every: float, codec: Callable[[str], Codec]
-    ) -> None:
+    def __init__(self, target: str, limit: LoopLimit, into: TreePath, every: float, context: Context) -> None:
         self.targets: Sequence[str] = (target,)
         self.timeout: float | None = None
         self._limit = limit
         self._into = into
         self._every = every
-        self._codec = codec
+        self._codec = context.codec
+        self._format = context.config_format
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
         rounds = len(answers)
@@ -113,7 +112,11 @@ class RepeatedRequest:
         failed = next((answer for answer in answers.values() if not answer.done), None)
         if failed is not None:
             raise MessageError(f"{self.targets[0]}: {failed.reason}", code="M354", place="loop")
-        return self._limit.finish(self._with_last_answer(message, answers))
+        finished = self._limit.finish(self._with_last_answer(message, answers))
+        if answers:  # an earlier page was followed by another request
+            last = Question(self.targets[0], message, number=len(answers))
+            check_whole(last.target, answers[last.called], self._format)
+        return finished
 
 
 def _check(options: LoopOptions) -> None:
@@ -129,7 +132,7 @@ def _open(options: LoopOptions, context: Context) -> AbstractAsyncContextManager
     if not isinstance(options.rounds, str):
         return nullcontext(Loop(limit))
     into = TreePath.field(options.into or "", "into")
-    return nullcontext(RepeatedRequest(options.rounds, limit, into, float(options.every), context.codec))
+    return nullcontext(RepeatedRequest(options.rounds, limit, into, float(options.every), context))
 
 
 @hook

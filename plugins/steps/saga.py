@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
+from esb_plugins.steps.whole_answers import missing_part
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from esb import (
     Answer,
-    Codec,
     Component,
     Context,
     Duration,
@@ -48,18 +49,20 @@ class Saga:
     """Passes the message on when all actions succeed. Otherwise undoes the completed ones, then raises MessageError."""
 
     def __init__(
-        self, options: SagaOptions, keys: Sequence[Text | None], into: TreePath | None, codec: Callable[[str], Codec]
+        self, options: SagaOptions, keys: Sequence[Text | None], into: TreePath | None, context: Context
     ) -> None:
         self.targets = _all_targets(options)
         self.timeout = None if options.timeout is None else float(options.timeout)
         self._calls = options.calls
         self._keys = keys
         self._into = into
-        self._codec = codec
-        self._json = codec("json")
+        self._codec = context.codec
+        self._json = context.codec("json")
+        self._format = context.config_format
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
         """Returns the request for the next action. After a failure returns the requests that undo, in reverse order."""
+        answers = self._without_parts(answers)
         failed = self._failed_index(answers)
         if failed is None:
             place = next((at for at, call in enumerate(self._calls) if call.ask not in answers), None)
@@ -69,6 +72,14 @@ class Saga:
             if call.undo is not None and Question.undoing(call.ask) not in answers:
                 return self._build_request(place, call.undo, message, answers, undoes=call.ask)
         return None
+
+    def _without_parts(self, answers: Mapping[str, Answer]) -> Mapping[str, Answer]:
+        """Returns the answers with a failure for each that is a part of a list. Its action must be undone."""
+        usable = dict(answers)
+        for name in (call.ask for call in self._calls if self._into is not None and call.ask in answers):
+            if reason := missing_part(name, answers[name], self._format):
+                usable[name] = replace(answers[name], status=0, reason=reason, unsure=True)
+        return usable
 
     def _failed_index(self, answers: Mapping[str, Answer]) -> int | None:
         """Returns the index of the failed action, or None."""
@@ -108,6 +119,7 @@ class Saga:
             return None
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
+        answers = self._without_parts(answers)
         failed = self._failed_index(answers)
         if failed is None:
             return (self._with_answers(message, answers),)
@@ -140,7 +152,7 @@ def _check(options: SagaOptions) -> None:
 def _open(options: SagaOptions, context: Context) -> AbstractAsyncContextManager[Saga]:
     keys = [None if call.key is None else context.template(call.key) for call in options.calls]
     into = None if options.into is None else TreePath.field(options.into, "into")
-    return nullcontext(Saga(options, keys, into, context.codec))
+    return nullcontext(Saga(options, keys, into, context))
 
 
 @hook

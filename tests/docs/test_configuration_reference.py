@@ -431,8 +431,12 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         given["by"] = '"weight"'
     if key == "roll":
         given["append"] = known["append"]["example"]
-    if name == "poll" and key in ("page", "first", "step"):
+    if name in ("poll", "enrich") and key in ("page", "first", "step", "cursor", "end"):
         given |= {word: known[word]["example"] for word in ("items", "page")}
+    if name in ("poll", "enrich") and key in ("next", "next_method"):
+        given |= {word: known[word]["example"] for word in ("items", "next")}
+    if name == "poll" and key in ("body", "secrets", "period"):
+        given["poll"] = '"POST https://x/?from={period.start}"' if key == "period" else '"POST https://x/"'
     if name == "loop" and key in ("into", "every"):
         given |= {"loop": '"erp"', "into": known["into"]["example"]}
     if name == "repair":

@@ -14,6 +14,7 @@ import pytest
 from support import scripted_registry
 from support.debezium import parcel_changes
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
+from support.list_apis import Crm, serving
 from support.logins import SapGateway
 from support.paths import ROOT
 from support.ports import free_port
@@ -207,6 +208,17 @@ def test_the_job_sap_odata(reader: Reader) -> None:
         job(reader, "sap-odata", {2: sap.sessions.clear})
     assert [json.loads(body)["PurchaseOrderByCustomer"] for body in sap.created] == ["A-1", "A-2"]
     assert sap.fetches == 2
+
+
+def test_the_job_crm_pages_and_upsert(reader: Reader) -> None:
+    names = {"Early": 2019, "Adams": 2021, "Baker": 2022, "Clark": 2023}
+    contacts = [{"LastName": name, "SystemModstamp": f"{year}-05-01T10:00:00Z"} for name, year in names.items()]
+    crm = Crm(contacts, [{"Number__c": "L-1", "LastName": "Maier"}])
+    with serving(crm) as api:
+        reader.ports["9012"] = api.port
+        job(reader, "crm-pages-and-upsert")
+    assert crm.collections == [3]
+    assert [(lead["Number__c"], lead["LastName"]) for lead in crm.leads] == [("L-1", "Meier"), ("L-3", "Okafor")]
 
 
 def test_the_job_zip_to_rolling_csv(reader: Reader) -> None:

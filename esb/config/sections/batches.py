@@ -53,12 +53,12 @@ def _check_envelope(context: ParseContext, batch: BatchSpec, place: Place, *, ha
     if batch.envelope is None:
         return
     try:
-        format = BatchEnvelope.parse(batch.envelope).format
+        envelope = BatchEnvelope.parse(batch.envelope)
     except ValueError as error:
         hint = """write '{"records": [...]}' or '<Orders>...</Orders>'"""
         context.report_invalid((*place, "envelope"), f"the envelope is invalid: {error}", hint)
         return
-    if has_form and (format, batch.form) != ("json", "json-array"):
+    if has_form and (envelope.is_xml or batch.form != "json-array"):
         context.report_invalid((*place, "as"), "the envelope decides how the bodies are joined", "leave as out")
 
 

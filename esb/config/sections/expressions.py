@@ -38,7 +38,7 @@ _VARIABLES: Final[Mapping[Scope, frozenset[str]]] = {
     "batch result": frozenset({"status", "reply", "i", "result", "var"}),
     "batch item": frozenset({"item", "var"}),
     "result": frozenset({"result", "var"}),
-    "source": frozenset({"state", "status", "header", "body", "item", "Link"}),
+    "source": frozenset({"state", "period", "status", "header", "body", "item", "Link"}),
 }
 """The variables of an expression by scope: about a message, in a map that `each` uses, in a target's `ok`, in the
 `each` of its batches, and in a source, which has no message yet."""

@@ -7,9 +7,14 @@ from collections.abc import Iterator, Sequence
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.plugin.remote_steps import requested_route
 
 PARTS_KEY = "split"
 """The key of a step that aggregates the parts of one split message."""
+_REPEATED_REQUESTS = (
+    "for all pages of a list write items and next, cursor or page in one enrich; to repeat a request write "
+    '{{ loop = "{target}", into = ..., while = ... }}; for a request for each item write split, enrich and gather'
+)
 
 
 def runs_from_store(step: StepSpec) -> bool:
@@ -35,12 +40,17 @@ def is_stateful(route: RouteSpec) -> bool:
 def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Reports steps that cannot run from the store at their place."""
     prefix = f'route "{route.name}": '
+    loops = [step for step in with_inner_steps(route.do) if step.inner and step.component.asks]
+    looped = {step.place for step in with_inner_steps(loops)}
     for step in _steps_outside_do(config, route):
         if runs_from_store(step):
             name = step.component.name
             message = f"{prefix}{name} works only in the do of the route itself"
             hint = f"move {name} to [route.{route.name}] do, or to another route and send the messages there"
+            if step.callees and step.place in looped:
+                hint = _REPEATED_REQUESTS.format(target=step.callees[0])
             diagnostics.add((*step.place, name), "E340", message, hint)
+    _check_pages(config, route, diagnostics)
     splits = [index for index, step in enumerate(route.do) if step.effect.body == "parts"]
     for index in splits[1:]:
         message = f"{prefix}a route can have only one split"
@@ -58,6 +68,19 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
             diagnostics.add(
                 (*step.place, step.component.name), "E661", message, 'write bad = "quarantine" beside it, or "dead"'
             )
+
+
+def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    """Reports a step that names pages to a target which would give the first one again."""
+    for step in route.do:
+        for name in step.callees if step.effect.names_pages else ():
+            target = config.targets.get(name)
+            if target is None and requested_route(name) is None:
+                continue  # it has an error of its own
+            if target is None or "pages" not in target.traits or target.batch is not None:
+                message = f'route "{route.name}": {name} cannot be asked for a page by its address'
+                hint = 'call an http target without batch, or write page = "body.NAME" for a field of the request'
+                diagnostics.add((*step.place, step.component.name), "E540", message, hint)
 
 
 def _steps_outside_do(config: Config, route: RouteSpec) -> Iterator[StepSpec]:

@@ -72,6 +72,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
         values=first.values,
         trace_headers=first.trace_headers,
         content=joined.content,
+        wants_response=any(item.wants_response for item in deliveries),
     )
 
 
@@ -100,14 +101,15 @@ class _Enclosed:
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         envelope = self._envelope
-        if envelope.format == "json":
+        if not envelope.is_xml:
             content = (await _Documents(as_array=True).join(name, deliveries, bodies)).content[1:-1]
         else:
             try:
                 content = b"\n".join(map(xml_element, bodies, (item.media_type for item in deliveries)))
             except ValueError as error:
                 raise Rejected(f"a body of the batch is no XML element: {error}", code="D640") from error
-        return Joined(envelope.head + content + envelope.foot, f"application/{envelope.format}")
+        media_type = "application/xml" if envelope.is_xml else "application/json"
+        return Joined(envelope.head + content + envelope.foot, media_type)
 
 
 class _Lines:

@@ -102,7 +102,7 @@ class BatchResults:
             return listed
         items = [self._read(await delivery.body(), delivery.media_type) for delivery in deliveries]
         keys = [_key(self._item_key, {"item": item}) for item in items]
-        return assign_by_key(keys, self._with_keys(found))
+        return assign_by_key(keys, self._with_keys(found), further=reply.further)
 
     def _with_keys(self, found: Any) -> list[tuple[str, Any]]:
         """Each result with its key. Without `result_key` the keys are the names of the fields of an object."""
@@ -136,14 +136,16 @@ class BatchResults:
         return RefusedInBatch(f"{reason} for place {scope['i']} of {note}", batch.id) if reason else accepted
 
 
-def assign_by_key(keys: Sequence[str], results: Sequence[tuple[str, Any]]) -> list[Any]:
+def assign_by_key(keys: Sequence[str], results: Sequence[tuple[str, Any]], *, further: str) -> list[Any]:
     """The result for each key, or Unassigned. A result that nobody asked for may be a missing one in another spelling,
-    so then no key counts as absent."""
+    and a `further` page may have it, so then no key counts as absent."""
     by_key: dict[str, Any] = {}
     for key, result in results:
         if by_key.setdefault(key, result) != result:
             by_key[key] = Unassigned("the response has different results for its key")
-    if by_key.keys() - {*filter(None, keys)}:
+    if further:
+        missing = Unassigned(f"the response has no result for its key, but a further page ({further})")
+    elif by_key.keys() - {*filter(None, keys)}:
         missing = Unassigned("the response has no result for its key, but one for a key that was not sent")
     else:
         missing = Unassigned("the response has no result for its key", is_absent=True)

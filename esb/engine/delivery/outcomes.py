@@ -499,7 +499,9 @@ def _answer_of(receipt: Receipt | None) -> Answer:
     reply = None if receipt is None else receipt.reply
     if reply is None:
         return Answer(reason="it accepts messages, but does not respond", taken=True)
-    return Answer(status=reply.status, body=reply.body, media_type=reply.media_type)
+    return Answer(
+        status=reply.status, body=reply.body, media_type=reply.media_type, headers=reply.headers, further=reply.further
+    )
 
 
 def _evidence(error: BaseException, evidence: bytes, mask: Callable[[str], str]) -> Mapping[str, Any]:

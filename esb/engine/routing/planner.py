@@ -355,7 +355,7 @@ class Planner:
     ) -> Message:
         """The message in front of a staged step. The steps before it run again, since they are pure; steps that send
         requests get their stored `answers`."""
-        context = PlanContext(DecisionLog(), message.raw, message.headers)
+        context = PlanContext(DecisionLog(), message.raw, message.headers, is_repeat=True)
         steps = [
             self._with_answers(at, answers.get(at, {})) if step.kind == "remote" else step
             for at, step in enumerate(self.route.steps[begin:stop], begin)

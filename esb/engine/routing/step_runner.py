@@ -233,6 +233,8 @@ class PlanContext(Struct):
     """The version that the first check of several versions has found."""
     other_key: str | None = None
     """The idempotency key in the other format of the configuration, if it differs there."""
+    is_repeat: bool = False
+    """The message has passed these steps before, and they have written their lines to the log."""
 
     def note_version(self, version: Version) -> None:
         self.version = self.version or version
@@ -289,6 +291,8 @@ class StepRunner:
     def _run_step(self, step: CompiledStep, message: Message, context: PlanContext) -> Sequence[Message]:
         """Runs one step over one message. For bad data the step's `bad`, else the route's, decides whether PlanEnded or
         Invalid is raised."""
+        if context.is_repeat and step.effect.only_logs:
+            return (message,)
         context.decisions.step = step.name
         try:
             if step.condition is not None and not self._is_condition_true(step, message, context):
@@ -392,7 +396,8 @@ class StepRunner:
             first = mask.values(str(error))
             more = [f"{step.name}: {found.place}: {mask.values(found.message)}" for found in error.errors[1:]]
             context.decisions.notes = (*context.decisions.notes, f"{step.name}: {first}", *more)
-            if context.listener is None and any(found.severity == "warn" for found in error.errors):
+            is_logged = context.listener is None and not context.is_repeat
+            if is_logged and any(found.severity == "warn" for found in error.errors):
                 log.warning(
                     "route %s, message %s: %s",
                     message.route,

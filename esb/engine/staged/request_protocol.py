@@ -54,6 +54,7 @@ class StepRequests(Protocol[State]):
 
 
 def request_fingerprint(request: Question, delivery: NewDelivery) -> bytes:
-    """A hash over target, values and body of a request. Equal requests have the same one."""
+    """A hash over target, values, body and page of a request. Equal requests have the same one."""
     data = request.message.raw if delivery.body is None else delivery.body.data
-    return hashlib.sha256(_encode((request.target, planned_values(delivery.values), data))).digest()
+    page = (request.page,) if request.page else ()
+    return hashlib.sha256(_encode((request.target, planned_values(delivery.values), data, *page))).digest()

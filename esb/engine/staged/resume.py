@@ -22,6 +22,7 @@ from esb.engine.staged.store.stages import OpenMessage, Progress, Stage
 from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody, NewMessage
 from esb.errors import DecodeError, MessageError
+from esb.message.delivery_marks import FURTHER_KEY
 from esb.message.message import Decoded, Headers, Message, hops_of
 from esb.plugin.codecs import Codec, HeadedCodec
 
@@ -93,6 +94,19 @@ def replan(
     except MessageError as error:
         return planner.end_with_error(message, body, row.made, after, error)
     return planner.plan_after(message, body, row.made, stop, after, listener)
+
+
+def hold_partial_response(planner: Planner, row: OpenMessage, message: Message, body: NewBody) -> NewMessage | None:
+    """Quarantines a new response that is only one page of a list. Format 1 warns. A released one goes on."""
+    if FURTHER_KEY not in row.source or row.trace:
+        return None
+    target, format = row.source["target"], planner.route.format
+    if not format.applies("further pages"):
+        format.note("further pages", target)
+        return None
+    advice = "use an enrich step with items and next, or write partial = true in the target"
+    text = f"{target}: the response has a further page ({row.source[FURTHER_KEY]}); {advice}"
+    return planner.end_with_error(message, body, row.made, DecisionLog(), MessageError(text, code="M540", place=target))
 
 
 def to_progress(row: OpenMessage, new: NewMessage) -> Progress:

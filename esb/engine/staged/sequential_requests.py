@@ -16,7 +16,7 @@ from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.errors import MessageError, describe
-from esb.message.message import Message
+from esb.message.message import PAGE_HEADER, Message
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 UNDOES_HEADER = "undoes"
@@ -87,10 +87,10 @@ def _next_request(waiting: WaitingMessage, replies: Mapping[str, Answer]) -> tup
 
 
 def _finish(waiting: WaitingMessage, new_replies: Mapping[str, Answer], replies: Mapping[str, Answer]) -> RequestTurn:
-    """Ends the sequence. After success it is never repeated; after an error it may begin again when the message is
-    released."""
+    """Ends the sequence. After success it is never repeated, unless the step only wants responses; after an error it
+    may begin again when the message is released."""
     planner, row, stop = waiting.planner, waiting.row, waiting.stop
-    sequence = RequestSequence(planner.route.step_name(stop))
+    sequence = RequestSequence(planner.route.step_name(stop), ends=bool(planner.route.steps[stop].effect.responses))
     try:
         after = planner.apply_answers(stop, waiting.message, replies, decisions_of(row))
     except (PlanEnded, MessageError) as error:
@@ -106,12 +106,17 @@ def _plan_request(
     not expire."""
     planner, stop = waiting.planner, waiting.stop
     number = max(number, FIRST_REQUEST_NR * (stop + 1))
+    if number >= FIRST_REQUEST_NR * (stop + 2):
+        raise MessageError(f"the step has sent {FIRST_REQUEST_NR} requests for this message; replay it", code="M354")
     undone_delivery = sent.get(request.undoes)
     if undone_delivery is not None:
         message = request.message.with_header(UNDOES_HEADER, delivery_id(waiting.row.uid, *undone_delivery, 0))
         request = replace(request, message=message)
     timeout = planner.route.steps[stop].step.timeout
     planned = planner.plan_request(stop, request, number, None if timeout is None else now + request.after + timeout)
+    if request.page:
+        headers = {**(planned.delivery.headers or waiting.row.headers), PAGE_HEADER: request.page}
+        planned = replace(planned, delivery=replace(planned.delivery, headers=headers))
     if request.undoes:
         return replace(planned, delivery=replace(planned.delivery, expires=None)), request
     if request.after:

@@ -21,7 +21,7 @@ from esb.engine.routing.planner import Planner
 from esb.engine.staged.corrected_files import Correction, find_correction
 from esb.engine.staged.part_reader import PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
-from esb.engine.staged.resume import replan, stored_message, to_progress
+from esb.engine.staged.resume import hold_partial_response, replan, stored_message, to_progress
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, work_id
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
@@ -315,7 +315,9 @@ class Splitter:
         if row.made in ("part", "gathered"):
             return replan(planner, row, data, self._context.json)
         body = NewBody(data=data, size=row.size, media=row.media)
-        return planner.plan(stored_message(row, data), body, may_refuse=False).message
+        message = stored_message(row, data)
+        held = hold_partial_response(planner, row, message, body)
+        return held or planner.plan(message, body, may_refuse=False).message
 
     async def _read_body(self, row: OpenMessage) -> bytes:
         if row.body is not None:

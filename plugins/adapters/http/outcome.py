@@ -58,6 +58,8 @@ REPLY_HEADERS: Final[tuple[str, ...]] = (
     "content-range",
     "content-disposition",
     "last-modified",
+    "link",
+    "content-range",
 )
 
 

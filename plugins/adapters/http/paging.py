@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from string import punctuation
-from typing import Any, Final
+from typing import Any
 from urllib.parse import quote, urljoin
 
 from esb_plugins.adapters.http.address import split_url
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import format_of, media_type_of, parse_body
+from esb_plugins.adapters.http.poll_window import Window
 from msgspec import Struct
 
 from esb import Codec, MessageError, Rejected, element_text
-
-_LINK_VALUE: Final = re.compile(r'<([^<>]*)>((?:\s*;\s*[^\s=;,]+(?:=(?:"[^"]*"|[^",;]*))?)*)')
-_REL_NEXT: Final = re.compile(r';\s*rel\s*=\s*(?:"(?:[^"]*\s)?next(?:\s[^"]*)?"|next\s*(?:;|$))', re.IGNORECASE)
 
 
 class Progress(Struct, frozen=True):
@@ -46,16 +42,14 @@ class Progress(Struct, frozen=True):
     """The address of the last page."""
     reset: tuple[str, int] = ("", 0)
     """The id and time of the last reset by an operator."""
+    window: Window | None = None
+    window_start: str | None = None
+    """The beginning of the first window, if an operator has set it."""
 
     def restarted(self) -> Progress:
         """Returns the position at the beginning of this poll. Items that were accepted already are recognised by their
         ids."""
-        return Progress(count=self.first, state=self.begun, reset=self.reset)
-
-
-def next_link(header: str) -> str | None:
-    """Returns the address with `rel="next"` in a Link header (RFC 8288), or None."""
-    return next((found[1] for found in _LINK_VALUE.finditer(header) if _REL_NEXT.search(found[2])), None)
+        return Progress(count=self.first, state=self.begun, reset=self.reset, window=self.window)
 
 
 def next_address(url: str, address: Any) -> str:
@@ -94,34 +88,6 @@ def parse_response(response: Response, codecs: Mapping[str, Codec]) -> Any:
     except MessageError as error:
         reason = f"the answer is no {format_of(media)}: {error}"
         raise Rejected(reason, evidence=response.body[:4096], code="D446") from error
-
-
-def without_blanks(tree: Any) -> Any:
-    """Returns the tree with "" for texts of white space: an empty XML element may contain a line break."""
-    if isinstance(tree, str):
-        return tree if tree.strip() else ""
-    if isinstance(tree, Mapping):
-        return {name: without_blanks(value) for name, value in tree.items()}
-    return [without_blanks(value) for value in tree] if isinstance(tree, list) else tree
-
-
-def list_of_items(items: Any, response: Response) -> Sequence[Any] | None:
-    """Returns the value of `items` as a list, or None if it is none. Many APIs send a single item without a list, and
-    in XML there is no difference between an element and a list of one."""
-    if items is None or items == {}:
-        return []
-    if isinstance(items, list):
-        return items
-    if isinstance(items, Mapping):
-        is_wrapper = len(items) == 1 and isinstance(next(iter(items.values())), list)
-        return None if is_wrapper else [items]
-    is_element = isinstance(items, str) and format_of(media_type_of(response)) == "xml"
-    return ([items] if items.strip() else []) if is_element else None
-
-
-def digests_of(bodies: Sequence[bytes]) -> tuple[str, ...]:
-    """Returns a digest of each item of a page."""
-    return tuple(hashlib.sha256(body).hexdigest()[:32] for body in bodies)
 
 
 def source_message_ids(prefix: str, digests: Sequence[str]) -> list[str]:

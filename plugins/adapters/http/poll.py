@@ -34,8 +34,8 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings))
         own = await open_session(client, options.cookies, context) or client
-        reads_on = bool(options.next or options.page or options.state)
-        yield HttpPoller(options, context, SourceClient(options.poll, options, context, own, plain, reads_on=reads_on))
+        source_client = SourceClient(options.poll, options, context, own, plain, fields=options.secrets)
+        yield HttpPoller(options, context, source_client)
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
@@ -60,7 +60,7 @@ POLL: Final = Component(
     check=check_options,
     position=_describe_position,
     # With a `state` an API may give an item again at any time. Without one only an unfinished page comes again.
-    source_id_lifetime=lambda options: None if options.state else 7 * 86400.0,
+    source_id_lifetime=lambda options: None if options.state or options.has_overlap else 7 * 86400.0,
     rereads=lambda options: True,
     placement="one node",
     sample=Sample(

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC
 from typing import Final, Literal
 
 from esb_plugins.adapters.http.address import parse_origin
-from esb_plugins.adapters.http.page_numbers import page_number
+from esb_plugins.adapters.http.body_secrets import check_fields
+from esb_plugins.adapters.http.poll_window import WindowOptions, first_window
+from esb_plugins.steps.page_numbers import page_number
+from esb_plugins.steps.paging import check_paging, page_field
 from msgspec import Struct
 
-from esb import Expression, HeaderTemplate, OptionError, Secret, Size, UrlTemplate
+from esb import Expression, HeaderTemplate, OptionError, Secret, Size, Template, UrlTemplate
 
-_GET_URL: Final = re.compile(r"GET +(https?://[^/?#{}\s]+[^\s]*)", re.IGNORECASE)
+_CALL: Final = re.compile(r"(?:GET|POST) +(https?://[^/?#{}\s]+(?:[^\s{]|\{[^{}]*\}|\{(?![^{}]*\}))*)", re.IGNORECASE)
+_USES_WINDOW: Final = re.compile(r"(?<![\w./])period\.(?:start|end)\b(?!=[^=])")
 
 
 class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     """The options of the source `poll`."""
 
     poll: UrlTemplate
-    """`GET` and a URL."""
+    """`GET` or `POST`, and a URL."""
     headers: dict[str, HeaderTemplate] = {}
     items: Expression | None = None
     """The list in the response whose elements become messages. Without it the response is one message."""
@@ -51,33 +56,64 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     redirects: bool = False
     hosts: tuple[str, ...] = ()
     """The other hosts to which a redirect may lead."""
+    body: Template | None = None
+    """The body of a POST: JSON, XML or a form, or one placeholder whose value is sent as JSON."""
+    secrets: dict[str, Secret] = {}
+    """The secrets for the body, by the paths of their fields."""
+    next_method: Literal["GET", "POST"] | None = None
+    cursor: Expression | None = None
+    """The value that the next request has at the place `page`."""
+    partial: bool = False
+    """Whether a page is used although it has a further one that is not requested."""
+    period: WindowOptions | None = None
+
+    @property
+    def is_post(self) -> bool:
+        return self.poll[:4].upper() == "POST"
+
+    @property
+    def has_overlap(self) -> bool:
+        """Whether two windows may give the same item."""
+        return self.period is not None and self.period.overlap > 0
 
 
 def check_options(options: HttpPoll) -> None:
     """Raises OptionError for invalid options, without a request."""
-    match = _GET_URL.fullmatch(options.poll)
+    match = _CALL.fullmatch(options.poll)
     if match is None:
-        raise OptionError("poll", f'"{options.poll}" is not GET with a URL', 'write "GET https://host/path"')
+        raise OptionError("poll", f'"{options.poll}" is not GET or POST with a URL', 'write "GET https://host/path"')
     try:
         parse_origin("//".join(match[1].split("/", 3)[::2][:2]))
     except ValueError as error:
         raise OptionError("poll", str(error)) from error
-    if options.next is not None and options.page is not None:
-        raise OptionError("page", "next and page cannot be combined", "keep one")
-    if options.page is not None and options.items is None:
-        raise OptionError("page", "page needs items", "write items = 'body.data'")
-    _check_numbers(options)
-    if any(not 400 <= status <= 599 for status in options.end or ()):
-        raise OptionError("end", "end lists statuses from 400 to 599", "write end = [404]")
+    check_paging(options)
     if options.pages < 1:
         raise OptionError("pages", "pages must be 1 or more")
-
-
-def _check_numbers(options: HttpPoll) -> None:
-    for name, value, least in (("first", options.first, 0), ("step", options.step, 1)):
-        if value is not None and options.page is None:
-            raise OptionError(name, f"{name} needs page", 'write page = "page"')
-        if isinstance(value, int) and value < least:
-            raise OptionError(name, f"{name} must be {least} or more")
     if options.page is not None and options.first is not None and page_number(options.poll, options.page) is not None:
         raise OptionError("first", f'the URL has a first number already: "{options.page}"', "keep one")
+    _check_body(options)
+    _check_window(options)
+
+
+def _check_body(options: HttpPoll) -> None:
+    check_fields(options.secrets)
+    if (options.body is not None or options.secrets) and not options.is_post:
+        raise OptionError("body" if options.body else "secrets", "a GET has no body", 'write poll = "POST https://..."')
+    if options.body is None and page_field(options) is not None:
+        raise OptionError("page", f"{options.page} is a field of the request, which has no body", "write body = ...")
+
+
+def _check_window(options: HttpPoll) -> None:
+    texts = " ".join((options.poll, options.body or "", *options.headers.values()))
+    if (window := options.period) is None:
+        if _USES_WINDOW.search(texts):
+            raise OptionError("poll", "the request uses period, which is not set", 'write period = { overlap = "1m" }')
+        return
+    if not _USES_WINDOW.search(texts):
+        raise OptionError("window", "the request does not use period", "write {period.start} and {period.end} in it")
+    if window.longest is not None and window.longest < 1:
+        raise OptionError("period", "longest must be 1s or more")
+    try:
+        first_window(window.start, window, UTC, 0)
+    except ValueError as error:
+        raise OptionError("period", f"start: {error}") from error

@@ -4,28 +4,43 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from datetime import UTC
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 import msgspec
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error
-from esb_plugins.adapters.http.page_numbers import page_numbers
-from esb_plugins.adapters.http.paging import (
-    Progress,
-    digests_of,
-    list_of_items,
-    next_address,
-    next_link,
-    parse_response,
-    source_message_ids,
-    without_blanks,
-)
+from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error, format_of, media_type_of
+from esb_plugins.adapters.http.paging import Progress, next_address, parse_response, source_message_ids
 from esb_plugins.adapters.http.poll_options import HttpPoll
+from esb_plugins.adapters.http.poll_request import PollRequests
 from esb_plugins.adapters.http.poll_state import kind_of, state_after, uses_item, went_back
+from esb_plugins.adapters.http.poll_window import (
+    WindowOptions,
+    after_clock_change,
+    as_time,
+    first_window,
+    opened,
+    parse_time,
+    time_of_header,
+)
 from esb_plugins.adapters.http.session import NtlmAuth
 from esb_plugins.adapters.http.source_client import SourceClient, fill_header
+from esb_plugins.steps.page_numbers import page_numbers
+from esb_plugins.steps.paging import (
+    END_STATUSES,
+    compile_option,
+    digests_of,
+    end_statuses,
+    evaluate_items,
+    further_page,
+    list_of_items,
+    next_link,
+    pointer_to_next,
+    reports_errors,
+)
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
@@ -39,8 +54,6 @@ from esb import (
     Incoming,
     MessageError,
     MissingField,
-    OptionError,
-    Program,
     Rejected,
     StoreError,
     Throttled,
@@ -53,8 +66,8 @@ RETRY_DELAY_S: Final = 1.0
 MAX_BATCH_ITEMS: Final = 200
 """Maximum number of items in one commit."""
 
-END_STATUSES: Final = (400, 404, 410, 416, 422)
-"""Statuses with which an API refuses a page number behind the last page."""
+MAX_CLOCK_DIFFERENCE_S: Final = 60
+"""A clock that is further behind the last window is reported."""
 
 
 class Reset(msgspec.Struct, frozen=True):
@@ -72,9 +85,14 @@ def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | No
     if wanted is None or wanted.id == saved.reset[0] or wanted.at < saved.reset[1]:
         return saved
     known = {**dict.fromkeys(options.state), **options.start, **saved.state}
-    values = {name: _parse_value(name, text, known) for name, text in wanted.values.items()}
+    texts = dict(wanted.values)
+    if (start := None if options.period is None else texts.pop("period", None)) is not None:
+        parse_time(start, UTC)
+    values = {name: _parse_value(name, text, known) for name, text in texts.items()}
     # The count goes on, because it is a part of the source message ids.
-    return Progress(count=saved.count, state={**options.start, **values}, reset=(wanted.id, wanted.at))
+    return Progress(
+        count=saved.count, state={**options.start, **values}, reset=(wanted.id, wanted.at), window_start=start
+    )
 
 
 def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
@@ -94,7 +112,9 @@ def describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes 
     """Returns the state, and the page behind the last one that had items."""
     progress = read_progress(options, checkpoint, reset)
     page = {"following page": progress.url} if progress.url else {}
-    return {name: str(value) for name, value in progress.state.items()} | page
+    start = progress.window_start if progress.window is None else f"{as_time(progress.window.start):%FT%TZ}"
+    window = {"period": start} if options.period and start else {}
+    return {name: str(value) for name, value in progress.state.items()} | window | page
 
 
 class Page(Struct, frozen=True):
@@ -118,15 +138,19 @@ class HttpPoller:
         self._client = client
         self._url = context.template(options.poll)
         self._headers = {name: context.template(text) for name, text in options.headers.items()}
-        self._items = _compile(context, "items", options.items)
-        self._next = _compile(context, "next", options.next)
-        self._numbers = None if options.page is None else page_numbers(options.page, options.first, options.step)
+        self._items = compile_option(context, "items", options.items)
+        self._next = compile_option(context, "next", options.next)
+        self._cursor = compile_option(context, "cursor", options.cursor)
+        is_counted = options.page is not None and options.cursor is None
+        self._numbers = page_numbers(options.page or "", options.first, options.step) if is_counted else None
+        self._requests = PollRequests(options, context)
         self._state = {name: context.expression(text) for name, text in options.state.items()}
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
         self._progress = Progress(state=options.start)
         self._has_warned = self._has_gone_back = False
-        self._end = options.end if options.end is not None else () if self._numbers is None else END_STATUSES
+        self._end = end_statuses(options)
+        self._is_first_window = True
 
     async def run(self, accept: Accept) -> None:
         checkpoint, reset = await self._context.checkpoint(), await self._context.checkpoint("reset")
@@ -134,17 +158,68 @@ class HttpPoller:
         while True:
             pause = self._context.every or 60.0
             try:
-                await self._poll(accept)
+                if self._options.period is None:
+                    await self._poll(accept)
+                elif await self._poll_window(accept, self._options.period):
+                    pause = 0.0
                 self._context.health("up")
-            except (DeliveryError, MessageError) as error:
+            except (DeliveryError, MessageError, StoreError) as error:
                 self._context.health("down", f"{error.code} {error}")
                 if isinstance(error, Throttled) and error.after is not None:
                     pause = max(pause, error.after)
             await self._context.clock.sleep(pause)
 
+    async def _poll_window(self, accept: Accept, options: WindowOptions) -> bool:
+        """Reads the unfinished window, or a new one. Returns whether another one is waiting."""
+        now = self._context.clock.now()
+        await self._open_window(options, now)
+        window = self._progress.window
+        assert window is not None
+        if window.end is None:
+            if window.start > max(now + MAX_CLOCK_DIFFERENCE_S, window.earliest):
+                reason = f"the clock is behind the end of the last window, {as_time(window.start):%FT%TZ}"
+                raise Rejected(f"{reason}; the next poll waits for that time", code="D542")
+            return False
+        await self._poll(accept)
+        if self._progress.url:
+            return False
+        await self._save(self._with_closed_window(self._progress))
+        after = self._progress.window
+        return after is not None and after.start == window.end and window.end < int(now - options.delay)
+
+    async def _open_window(self, options: WindowOptions, now: float) -> None:
+        """Saves a new window before its first request, so that it is the same after a failure or a crash."""
+        progress, zone = self._progress, ZoneInfo(self._context.time_zone)
+        saved = progress.window or first_window(progress.window_start or options.start, options, zone, now)
+        if saved.end is not None:
+            return
+        window = after_clock_change(saved, options, now)
+        if window != saved:
+            self._context.logger("http").warning(
+                "%s: the clock was set back; polling again from %s", self._context.name, as_time(window.start)
+            )
+        if self._is_first_window:
+            window = replace(window, before_run=window.start)
+        await self._save(replace(progress, url="", window=opened(window, options, now)))
+        self._is_first_window = False
+
+    def _with_closed_window(self, progress: Progress) -> Progress:
+        if progress.window is None or self._options.period is None:
+            return progress
+        return replace(progress, window=progress.window.closed(self._options.period))
+
+    async def _save(self, progress: Progress) -> None:
+        await self._context.save_checkpoint(self._checkpoint(progress))
+        self._progress = progress
+
+    def _checkpoint(self, progress: Progress) -> bytes:
+        return self._codecs["json"].encode(to_builtins(progress, builtin_types=(Decimal,)))
+
     async def _poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
         scope: dict[str, Any] = {"state": dict(self._progress.state)}
+        if self._progress.window is not None and self._options.period is not None:
+            scope["period"] = self._progress.window.variables(self._options.period)
         pages = self._begin_poll()
         url = self._progress.url or self._first_url(scope)
         seen = {url}
@@ -154,13 +229,16 @@ class HttpPoller:
                 return
             page = self._read_page(url, response, scope)
             next_url = page.next_url
+            if next_url == url and self._cursor is not None and not page.items:
+                next_url = ""  # some APIs repeat their last cursor when there is nothing more
             if next_url in seen:
                 self._context.logger("http").warning(
                     "%s: a page leads back to one of this round: %s", self._context.name, next_url[:200]
                 )
                 next_url = ""
             # The ETag of a first page does not cover the following pages.
-            tagged, tag = ("", "") if next_url or len(seen) > 1 else (url, response.headers.get("etag", ""))
+            has_no_tag = next_url or len(seen) > 1 or self._options.is_post or self._options.period
+            tagged, tag = ("", "") if has_no_tag else (url, response.headers.get("etag", ""))
             items = digests_of(["".join(page.digests).encode()])[0] if tag else ""
             progress = self._progress
             is_known = (tagged, tag, items) == (progress.tagged, progress.tag, progress.tagged_items)
@@ -175,6 +253,8 @@ class HttpPoller:
                 progress = replace(progress, count=progress.count + 1, state=state)
                 # Without the next page the following poll begins where this one did, so that no page is omitted.
                 position = progress if page.problem is None else progress.restarted()
+                if not next_url and page.problem is None:
+                    position = self._with_closed_window(position)
                 await self._accept_all(accept, self._messages(page, url, response, progress.count, position))
                 scope["state"] = state
                 self._warn_of_going_back(progress)
@@ -219,12 +299,15 @@ class HttpPoller:
             raise
         if response is None:
             self._progress = replace(self._progress, url="")
+        elif (window := self._progress.window) is not None and not self._progress.url:
+            api_time = time_of_header(response.headers.get("date", ""))
+            self._progress = replace(self._progress, window=replace(window, api_time=api_time))
         return response
 
     def _first_url(self, scope: Mapping[str, Any]) -> str:
         """Returns the address of the first page."""
         url = str(self._url.fill(scope, "url")).partition(" ")[2].strip()
-        return url if self._numbers is None else self._numbers.first_url(url)
+        return url if self._options.first is None else self._requests.address(url, self._options.first)
 
     async def _request_page(self, url: str, scope: Mapping[str, Any], *, conditional: bool) -> Response | None:
         """Sends the request for a page. Returns None if there is no page, or no changed one. Raises the DeliveryError
@@ -236,7 +319,10 @@ class HttpPoller:
         auth = None if isinstance(self._context.auth, NtlmAuth) else self._context.auth
         if auth is not None:
             headers |= await auth.headers()
-        response = await self._get_confirmed(url, headers)
+        method, body = self._method_and_body(url, scope)
+        if body and "content-type" not in map(str.lower, headers):
+            headers["Content-Type"] = self._requests.media_type
+        response = await self._send_confirmed(method, url, headers, body)
         if response.status == 304:
             return None
         if self._progress.url and response.status in self._end:
@@ -258,11 +344,18 @@ class HttpPoller:
             raise Rejected("the answer broke off, or is longer than max_reply", code="D446")
         return response
 
-    async def _get_confirmed(self, url: str, headers: dict[str, str]) -> Response:
+    def _method_and_body(self, url: str, scope: Mapping[str, Any]) -> tuple[str, bytes]:
+        """All pages of a poll have the same body, with the state at its beginning."""
+        options = self._options
+        is_link = options.next is not None and self._progress.url
+        if not (options.next_method == "POST" if is_link else options.is_post):
+            return "GET", b""
+        return "POST", self._requests.body(url, {**scope, "state": self._progress.begun})
+
+    async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
         """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
-        get = partial(
-            self._client.send, "GET", url, headers, seconds=self._context.timeout, limit=int(self._options.max_reply)
-        )
+        seconds, limit = self._context.timeout, int(self._options.max_reply)
+        get = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
         first = await get()
         if not first.is_unconfirmed or first.status != 200:
             return first
@@ -283,10 +376,14 @@ class HttpPoller:
         digests = digests_of(bodies)
         if self._numbers is None:
             try:
-                return Page(items, bodies, digests, self._next_url(response.url or url, scope))
+                is_new, next_url = True, self._next_url((self._next and response.url) or url, scope)
             except Rejected as problem:
                 return Page(items, bodies, digests, "", problem)
-        is_new, next_url = self._numbers.next_page(url, digests, self._progress.last_page)
+        else:
+            is_new, number = self._numbers.next_page(self._requests.number(url), digests, self._progress.last_page)
+            next_url = "" if number is None else self._requests.address(url, number)
+        if not next_url and (items or (self._next is None and self._options.page is None)):
+            self._check_last_page(response)
         return Page(items, bodies, digests, next_url) if is_new else Page((), (), digests, next_url)
 
     def _extract_items(self, scope: Mapping[str, Any], response: Response) -> Sequence[Any]:
@@ -294,10 +391,13 @@ class HttpPoller:
         or without its list has no items."""
         if not response.body.strip():
             return []
+        if (self._options.is_post or self._options.period or self._cursor) and reports_errors(scope["body"]):
+            reason = f"answered {response.status}, and reports errors: {response.body[:200].decode(errors='replace')}"
+            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446")
         if self._items is None:
             return [scope["body"]]
         try:
-            items = self._evaluate_items(self._items, scope)
+            items = evaluate_items(self._items, scope)
         except MissingField as error:
             self._warn_without_list(error)
             return []
@@ -307,7 +407,7 @@ class HttpPoller:
             media = response.headers.get("content-type", "none")[:80]
             reason = f"the answer is neither JSON nor XML, its Content-Type is {media}"
             raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446") from error
-        found = None if items is scope["body"] and not isinstance(items, list) else list_of_items(items, response)
+        found = list_of_items(items, scope["body"], is_xml=format_of(media_type_of(response)) == "xml")
         if found is None:
             raise Rejected(
                 f"{self._items.text:.60} is no list in the answer",
@@ -316,14 +416,6 @@ class HttpPoller:
             )
         return found
 
-    def _evaluate_items(self, items: Program, scope: Mapping[str, Any]) -> Any:
-        try:
-            return items.evaluate(scope)
-        except MissingField:
-            raise
-        except ExpressionError:
-            return items.evaluate({**scope, "body": without_blanks(scope["body"])})
-
     def _warn_without_list(self, error: MissingField) -> None:
         """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
         if not self._progress.count and not self._has_warned:
@@ -331,6 +423,9 @@ class HttpPoller:
             self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
 
     def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
+        if self._cursor is not None:
+            cursor = pointer_to_next(self._cursor, scope)
+            return "" if cursor is None else self._requests.address(url, cursor)
         if self._next is None or scope["body"] is None:
             return ""
         try:
@@ -338,20 +433,32 @@ class HttpPoller:
         except MissingField:
             return ""
 
+    def _check_last_page(self, response: Response) -> None:
+        """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
+        options, format = self._options, self._context.config_format
+        is_paged = options.next is not None or options.page is not None
+        further = further_page(response.status, response.headers, response.body, is_paged=is_paged)
+        if not further or options.partial:
+            return
+        if format.applies("further pages") or options.is_post or options.cursor or options.period:
+            advice = "write next, cursor or page so that they find it, or partial = true"
+            raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
+        format.note("further pages", options.poll)
+
     def _messages(self, page: Page, url: str, response: Response, count: int, position: Progress) -> list[Incoming]:
         """Creates a message from each item of page `count`. The last one carries the new position as its checkpoint."""
         json = self._codecs["json"]
         media = response.headers.get("content-type", "") if self._items is None else json.media_type
         # An item with its own position is the same item in every page and poll.
-        prefix = self._context.name if self._has_positions else f"{self._context.name} {count}"
+        is_known_by_content = self._has_positions or (self._options.has_overlap and self._items is not None)
+        prefix = self._context.name if is_known_by_content else f"{self._context.name} {count}"
         ids = source_message_ids(prefix, page.digests)
-        about = {"url": url, "count": len(page.bodies)}
+        about = {"url": url.partition("#")[0], "count": len(page.bodies)}
         messages = [
             Incoming(body=body, source_id=name, media_type=media, about={**about, "index": index})
             for index, (body, name) in enumerate(zip(page.bodies, ids, strict=True), 1)
         ]
-        checkpoint = json.encode(to_builtins(position, builtin_types=(Decimal,)))
-        messages[-1] = replace(messages[-1], checkpoint=checkpoint)
+        messages[-1] = replace(messages[-1], checkpoint=self._checkpoint(position))
         return messages
 
     async def _accept_all(self, accept: Accept, messages: Sequence[Incoming]) -> None:
@@ -387,11 +494,3 @@ class HttpPoller:
         if isinstance(error, (Busy, StoreError)):
             return True
         raise error
-
-
-def _compile(context: Context, option: str, text: str | None) -> Program | None:
-    try:
-        return None if text is None else context.expression(text)
-    except OptionError as error:
-        problem = error.problems[0]
-        raise OptionError(option, problem.message, problem.hint, code=problem.code, offset=error.offset) from error

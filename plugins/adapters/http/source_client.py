@@ -42,12 +42,12 @@ def fill_header(template: Text, scope: Mapping[str, Any]) -> str:
 
 
 class SourceClient:
-    """`address` is the template of the URL. `plain` has no cookies and no client certificate. With `reads_on` the
-    source asks for what follows, so that a response may be a part of a list. `fields` are the secrets of the body."""
+    """`address` is the template of the URL. `plain` has no cookies and no client certificate. `fields` are the
+    secrets of the body."""
 
     def __init__(
         self, address: str, options: RequestOptions, context: Context, own: Client | Session, plain: Client, *,
-        reads_on: bool, fields: Mapping[str, Secret] = {},
+        fields: Mapping[str, Secret] = {},
     ) -> None:  # fmt: skip
         self._own = own
         self._context = context
@@ -56,7 +56,6 @@ class SourceClient:
         texts = [(address, "url"), *((text, "header") for text in options.headers.values())]
         self._templates = [(context.template(text), quote) for text, quote in texts if "secret:" in text]
         self._wants_part = "range" in map(str.lower, options.headers)
-        self._reads_on = reads_on
 
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, seconds: float, limit: int
@@ -68,7 +67,7 @@ class SourceClient:
         if sent.in_url:
             references = "|".join(map(re.escape, sorted(sent.in_url, key=len, reverse=True)))
             url = re.sub(references, lambda found: sent.in_url[found[0]], url)
-        if self._fields:
+        if self._fields and method == "POST":
             name = next((name for name in headers if name.lower() == "content-type"), "Content-Type")
             values = read_secrets(self._fields, self._context, sent)
             body, media_type = write_secrets(body, headers.get(name, "application/json"), values)
@@ -98,7 +97,7 @@ class SourceClient:
             raise Rejected(f"the answer is packed with {coding:.40}, which esb cannot unpack", code="D533")
         if self._wants_part or not is_part(response):
             return response
-        if not self._reads_on or not without_part(response).is_complete:
+        if not without_part(response).is_complete:
             part = response.headers.get("content-range", "no Content-Range")
             raise Rejected(f"answered 206 with only a part ({part:.80})", code="D533")
         return response

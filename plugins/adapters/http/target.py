@@ -23,6 +23,7 @@ from esb_plugins.adapters.http.call_url import (
 from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify, delivery_error, without_part
+from esb_plugins.adapters.http.page_requests import for_page, page_receipt
 from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter
 from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.redirects import Body, Call, Redirects, with_redirects, without_repeat
@@ -84,7 +85,13 @@ class HttpCaller:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
+        delivery = for_page(delivery, self._options.http)
         response = await self.call(delivery)
+        if delivery.wants_response:
+            return page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
+        return self._check(delivery, response)
+
+    def _check(self, delivery: Delivery, response: Response) -> Receipt:
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
         if not response.redirects:
             return self._classifier.check_response(response, self._auth, repeats_key=repeats_key)
@@ -300,7 +307,8 @@ TARGET: Final = Component(
     calls=calls,
     secret_options=("http", "headers", "upload.fields"),
     open=open_target,
-    traits=lambda options: ["http"],
+    traits=lambda options: ["http", "pages"],
+    responds=lambda options: "yes",
     trusted=True,
     idempotent="by id",
     safe_to_repeat=lambda options: options.http.partition(" ")[0] in REPEATABLE,

@@ -64,6 +64,7 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     redirects: bool = False
     secrets: dict[str, Secret] = {}
     pass_headers: list[str] = []
+    partial: bool = False
 
 
 def calls(options: HttpTarget, context: Context) -> list[Remote]:

@@ -6,6 +6,7 @@ import json
 from xml.etree import ElementTree
 
 import pytest
+from support.message_outcomes import fate
 
 from esb import Reply
 from esb.config.loader import load_with_problems
@@ -106,3 +107,38 @@ async def test_xml_bodies_of_any_encoding_become_elements_of_the_root_and_others
 def test_the_check_refuses(tmp_path, batch, text):
     _, problems = load_with_problems(write_config(tmp_path, config_text(batch), {}), load_plugins(), {})
     assert text in " ".join(f"{problem.message} {problem.hint}" for problem in problems)
+
+
+ENRICH = """do = [{ read = "json" }, { enrich = "erp", with = "{body.n}", into = "body.found", miss = "error" }]
+to = ["out"]
+[target.out]
+memory = "out"
+"""
+KEYS = "results = 'reply', item_key = 'item', result_key = 'result.n'"
+
+
+@pytest.mark.parametrize(
+    ("batch", "reply", "outcomes"),
+    [
+        ("results = 'reply'", ["a", None, "c"], ["a", "status 404", "c"]),
+        ("results = 'reply'", ["a", "c"], ["2 results"] * 3),
+        ("results = 'reply'", ["a", "b", "c", "d"], ["4 results"] * 3),
+        (KEYS, [{"n": "8"}], ["status 404", {"n": "8"}, "status 404"]),
+        (KEYS, [{"n": 7}, {"n": "008"}], [{"n": 7}, "not sent", {"n": 7}]),
+        (KEYS, Reply(body=b'[{"n": 7}]', further="its status is 206"), [{"n": 7}, "further page", {"n": 7}]),
+        ("results = 'reply', item_key = 'item'", {"8": "b", "7": "a"}, ["a", "b", "a"]),
+    ],
+)
+async def test_each_message_of_a_batched_enrich_gets_its_own_result_or_none(batch, reply, outcomes):
+    async with open_harness(config_text(batch).replace('to = ["erp"]\n', ENRICH)) as bus:
+        bus.targets["erp"].answer(reply if isinstance(reply, Reply) else Reply(body=json.dumps(reply).encode()))
+        ids = []
+        for at, number in enumerate((7, 8, 7)):
+            ids.append((await bus.send("r", json.dumps({"at": at, "n": number}))).id)
+            await bus.settled()
+        found = {item["at"]: item["found"] for item in map(json.loads, bus.targets["out"].bodies)}
+        assert [json.loads(call.body) for call in bus.targets["erp"].received] == [[7, 8, 7]]
+        for at, outcome in enumerate(outcomes):
+            state, reason = await fate(bus, ids[at])
+            is_held = isinstance(outcome, str) and " " in outcome
+            assert (state == "quarantined" and outcome in reason) if is_held else found[at] == outcome

@@ -122,7 +122,13 @@ class RouteCall(Struct, frozen=True):
 def answer_from_reply(reply: bytes) -> Answer:
     """Turns a target's stored reply into an Answer."""
     decoded = _reply(reply)
-    return Answer(status=decoded.status, body=decoded.body, media_type=decoded.media_type, headers=decoded.headers)
+    return Answer(
+        status=decoded.status,
+        body=decoded.body,
+        media_type=decoded.media_type,
+        headers=decoded.headers,
+        further=decoded.further,
+    )
 
 
 def deliver_replies(transaction: Transaction, senders: Senders) -> None:

@@ -10,7 +10,7 @@ import msgspec
 from esb.engine.store.outbox.rows import Draft, add_messages
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY
+from esb.message.delivery_marks import FURTHER_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, hops_of
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
@@ -47,6 +47,8 @@ def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMess
         "target": row.target, "delivery": row.id, "status": response.status,
         "headers": {name.lower(): value for name, value in response.headers.items()},
     }  # fmt: skip
+    if response.further:
+        source[FURTHER_KEY] = response.further
     if VARIABLES_KEY in row.values:
         source[VARIABLES_KEY] = row.values[VARIABLES_KEY]
     new = NewMessage(

@@ -54,7 +54,7 @@ async def test_a_part_of_the_bytes_is_no_reply(part, is_whole):
 
 
 @pytest.mark.parametrize(
-    "response", [answer(206, "[1]", content_range="items 0-0/9"), answer(200, "x", content_encoding="br")]
+    "response", [answer(206, "[1]", content_range="bytes 0-2/9"), answer(200, "x", content_encoding="br")]
 )
 async def test_a_poll_makes_no_message_of_a_part_or_of_packed_bytes(tmp_path, response):
     async with peer(response) as there, api_bus(tmp_path, f'{OUT}from = {{ poll = "GET {there.url()}" }}') as bus:

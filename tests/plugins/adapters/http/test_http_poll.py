@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.http.paging import next_address, next_link
+from esb_plugins.adapters.http.paging import next_address
+from esb_plugins.steps.paging import next_link
 from support.file_bus import file_bus
 from support.http_peer import Peer, answer, peer
 from support.waiting import until

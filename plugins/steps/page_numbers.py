@@ -1,4 +1,4 @@
-"""Pages that are counted by a query parameter. Pure functions."""
+"""Pages that are counted by a parameter, and their addresses. Pure functions."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final, Literal
-from urllib.parse import quote_plus, unquote_plus, urlsplit, urlunsplit
+from urllib.parse import quote, quote_plus, unquote_plus, urljoin, urlsplit, urlunsplit
 
 from msgspec import Struct
 
@@ -27,50 +27,45 @@ class PageNumbers(Struct, frozen=True):
     first: int | None = None
     step: int = 1
 
-    def first_url(self, url: str) -> str:
-        """Returns the address of the first page."""
-        return url if self.first is None else with_page_number(url, self.parameter, self.first)
-
-    def next_page(self, url: str, items: Sequence[str], before: Sequence[str]) -> tuple[bool, str]:
-        """Returns whether a page is new, and the address of the next one, which is "" after the last page.
+    def next_page(self, number: int | None, items: Sequence[str], before: Sequence[str]) -> tuple[bool, int | None]:
+        """Returns whether the page with this number is new, and the number of the next one, or None after the last.
 
         `items` and `before` are the digests of the items of this page and of the page before. An API that counts from 1
         gives page 1 twice, if the first request has no number or 0: the second one is not new. Raises Rejected when the
         parameter counts items and not pages.
         """
         if not items:
-            return True, ""
-        number = page_number(url, self.parameter)
-        following = with_page_number(url, self.parameter, (number or 0) + (self.step or len(items)))
+            return True, None
+        following = (number or 0) + (self.step or len(items))
         if not before:
             return True, following
         if number == 1 and not Counter(items) - Counter(before):
             # A longer page without a number was the whole list.
-            return False, following if len(items) == len(before) else ""
+            return False, following if len(items) == len(before) else None
         if list(items) == list(before):
-            return False, ""
+            return False, None
         if self.step == 1 and _is_shifted(items, before):
             raise Rejected(f'"{self.parameter}" counts items, not pages: write step = "items" beside page', code="D446")
         return True, following
 
 
 def page_numbers(parameter: str, first: int | None, step: int | Literal["items"] | None) -> PageNumbers:
-    """Returns the counter for the options of a poll. Without `step` the name of the parameter decides."""
+    """Returns the counter for the options of a poll or a step. Without `step` the name of the parameter decides."""
     if step is None:
         step = "items" if _ITEM_COUNTER.search(parameter) else 1
     return PageNumbers(parameter, first, 0 if step == "items" else step)
 
 
-def with_page_number(url: str, parameter: str, number: int) -> str:
-    """Returns the address with this number in its query parameter. Everything else in the address keeps its order and
+def with_parameter(url: str, parameter: str, value: str) -> str:
+    """Returns the address with this value in its query parameter. Everything else in the address keeps its order and
     spelling."""
     parts = urlsplit(url)
     fields = parts.query.split("&") if parts.query else []
     places = [index for index, field in enumerate(fields) if _name(field) == parameter]
     for index in places:
-        fields[index] = f"{fields[index].partition('=')[0]}={number}"
+        fields[index] = f"{fields[index].partition('=')[0]}={quote(value, safe='')}"
     if not places:
-        fields.append(f"{quote_plus(parameter)}={number}")
+        fields.append(f"{quote_plus(parameter)}={quote(value, safe='')}")
     return urlunsplit(parts._replace(query="&".join(fields)))
 
 
@@ -81,6 +76,14 @@ def page_number(url: str, parameter: str) -> int | None:
         if _name(field) == parameter and value.isascii() and value.isdigit():
             return int(value)
     return None
+
+
+def join_references(base: str, reference: str) -> str:
+    """Returns the address of a page, which is relative to the page before. `base` may be relative too."""
+    try:
+        return urljoin(base, reference)
+    except ValueError:
+        return reference  # the target refuses it
 
 
 def _name(field: str) -> str:

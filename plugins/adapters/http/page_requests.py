@@ -1,0 +1,66 @@
+"""The part of the target `http` in paging: it requests the page that a step names, and reports a further one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+from esb_plugins.adapters.http.call_url import split_call
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.paging import next_address
+from esb_plugins.steps.page_numbers import page_number, with_parameter
+from esb_plugins.steps.paging import NUMBER_HEADER, PageRequest, further_page
+from msgspec.structs import replace
+
+from esb import Delivery, Receipt, Reply
+
+_decode = msgspec.json.Decoder(PageRequest).decode
+_HIDDEN = "***"
+_UNSTORED_HEADERS = ("set-cookie", "authorization", "www-authenticate", NUMBER_HEADER)
+
+
+def for_page(delivery: Delivery, own_call: str) -> Delivery:
+    """The delivery with the method and the URL of its page. Raises Rejected for a page on another host."""
+    if not delivery.page:
+        return delivery
+    page = _decode(delivery.page)
+    method, url = split_call(delivery.values.get("http", own_call))
+    if page.address:
+        method, url = page.method, _with_own_secrets(next_address(url, page.address), url)
+    elif page.value is not None:
+        url = with_parameter(url, page.parameter, page.value)
+    return replace(delivery, values={**delivery.values, "http": f"{method} {url}"})
+
+
+def _with_own_secrets(address: str, own: str) -> str:
+    """A stored response has `***` for each secret of its request. The target's own URL has them at the same places."""
+    if _HIDDEN not in address:
+        return address
+    (path, mark, query), (own_path, _, own_query) = address.partition("?"), own.partition("?")
+    own_segments, own_fields = own_path.split("/"), {field.partition("=")[0]: field for field in own_query.split("&")}
+    segments = [
+        own_segments[at] if _HIDDEN in segment and at < len(own_segments) else segment
+        for at, segment in enumerate(path.split("/"))
+    ]
+    fields = [own_fields.get(item.partition("=")[0], item) if _HIDDEN in item else item for item in query.split("&")]
+    return f"{'/'.join(segments)}{mark}{'&'.join(fields)}"
+
+
+def page_receipt(
+    delivery: Delivery, response: Response, check: Callable[[Response], Receipt], *, takes_part: bool
+) -> Receipt:
+    """The receipt for a step or a route that uses the response. `check` raises the error of a failure. With
+    `takes_part` a further page is not reported."""
+    page = _decode(delivery.page) if delivery.page else None
+    if page is not None and response.status in page.end:
+        return Receipt(note=f"{response.status} behind the last page", reply=Reply(status=response.status))
+    receipt = check(response)
+    if (reply := receipt.reply) is None:
+        return receipt
+    further = "" if takes_part else further_page(reply.status, response.headers, reply.body, is_paged=page is not None)
+    if page is None:
+        return replace(receipt, reply=replace(reply, further=further)) if further else receipt
+    headers = {name: value for name, value in response.headers.items() if name not in _UNSTORED_HEADERS}
+    if page.parameter and (number := page_number(delivery.values.get("http", ""), page.parameter)) is not None:
+        headers[NUMBER_HEADER] = str(number)
+    return replace(receipt, reply=replace(reply, headers=headers, further=further))

@@ -1,0 +1,22 @@
+"""Keeps steps from taking one page of a list for the whole."""
+
+from __future__ import annotations
+
+from esb import Answer, ConfigFormat, MessageError
+
+
+def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
+    """Returns why a response cannot be used, or "". Format 1 uses a part of a list, and warns."""
+    if not answer.further:
+        return ""
+    if format.applies("further pages"):
+        return f"the response has a further page ({answer.further})"
+    format.note("further pages", target)
+    return ""
+
+
+def check_whole(target: str, answer: Answer, format: ConfigFormat) -> None:
+    """Raises MessageError for a response that is only a part of a list."""
+    if reason := missing_part(target, answer, format):
+        advice = "write items and next in an enrich step, or partial = true in the target"
+        raise MessageError(f"{target}: {reason}; {advice}", code="M540", place=target)
