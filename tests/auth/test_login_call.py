@@ -13,7 +13,7 @@ from support.http_peer import Close, answer, peer
 from support.logins import PASSWORD, SapGateway, opened_target, order, write_login
 from support.waiting import until
 
-from esb import ConfigError, Rejected, Unauthorized, Unavailable
+from esb import ConfigError, DeliveryError, Rejected, Unauthorized, Unavailable
 from esb.cli import esb
 from esb.clock import VirtualClock
 from esb.engine.delivery.sent_record import SentRecorder
@@ -229,6 +229,17 @@ async def test_a_login_call_goes_with_a_token_of_oauth2(tmp_path):
         async with erp(tmp_path, server, keys) as target:
             await target.deliver(order())
     assert [seen.headers["authorization"] for seen in server.seen[1:]] == ["Bearer access"] * 2
+
+
+async def test_a_refusal_behind_a_redirect_brings_no_session_to_another_host(tmp_path):
+    async with (
+        peer(answer(401)) as other,
+        peer(answer(200, '{"token": "t"}', set_cookie="id=1"), answer(307, location=other.url())) as server,
+        erp(tmp_path, server, 'send = { X-Who = "{body.token}" }', "redirects = true") as target,
+    ):
+        with pytest.raises(DeliveryError):
+            await target.deliver(order())
+    assert [{"x-who", "cookie"} & seen.headers.keys() for seen in other.seen] == [set()]
 
 
 async def test_egress_holds_for_a_host_in_a_secret(tmp_path):

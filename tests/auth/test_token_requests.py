@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 from support.http_peer import answer, ask, peer
-from support.logins import PASSWORD, consenting, opened_target, order, write_login
+from support.logins import PASSWORD, consenting, opened_services, opened_target, order, write_login
 from support.ports import free_port
 
-from esb import Unauthorized
+from esb import Unauthorized, access_token
 
 TOKEN = answer(200, '{"access_token": "access", "refresh_token": "refresh-1"}')
 RSA, CURVE = RSAKey.generate_key(2048), ECKey.generate_key("P-384")
@@ -213,3 +213,11 @@ async def test_a_consent_without_a_refresh_token_fails(tmp_path, pasted, reason)
         )
     assert (command.returncode, reason in errors) == (1, True)
     assert not list(tmp_path.glob("var/tokens/*.json"))
+
+
+async def test_mail_and_kafka_get_their_token_with_an_assertion(tmp_path):
+    async with peer(TOKEN) as server:
+        file = write_login(tmp_path, f'oauth2 = "{server.url()}"\n{SIGNS}', key=PEM)
+        async with opened_services(file) as services:
+            assert await access_token(services.context(services.config.targets["erp"], "target.erp")) == "access"
+    assert jwt.decode(form_of(server.seen[0])["client_assertion"], RSA).claims["iss"] == "esb"

@@ -37,12 +37,18 @@ def write_login(folder: Path, login: str, url: str = "http://127.0.0.1:9/", more
 
 
 @asynccontextmanager
-async def opened_target(file: Path, clock: Clock | None = None) -> AsyncIterator[Any]:
+async def opened_services(file: Path, clock: Clock | None = None) -> AsyncIterator[BusServices]:
     plugins = load_config_plugins(file)
     config = load(file, plugins)
-    async with BusServices(config, plugins, clock or SystemClock()) as services, AsyncExitStack() as stack:
+    async with BusServices(config, plugins, clock or SystemClock()) as services:
         services.open_auths()
-        yield await services.open(config.targets["erp"], "target.erp", stack)
+        yield services
+
+
+@asynccontextmanager
+async def opened_target(file: Path, clock: Clock | None = None) -> AsyncIterator[Any]:
+    async with opened_services(file, clock) as services, AsyncExitStack() as stack:
+        yield await services.open(services.config.targets["erp"], "target.erp", stack)
 
 
 @asynccontextmanager
