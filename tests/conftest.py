@@ -19,6 +19,7 @@ from support.paths import CORPORA
 from support.servers.activemq import Classic, running_classic
 from support.servers.apicurio import running_apicurio
 from support.servers.artemis import Artemis, running_artemis
+from support.servers.hapi import FhirServer, running_hapi
 from support.servers.kafka import Kafka, running_kafka
 from support.servers.mosquitto import Mosquitto, running_mosquitto
 from support.servers.moto import AwsServer, Moto, running_moto
@@ -145,6 +146,12 @@ def apicurio() -> Iterator[str]:
     """The URL of a schema registry."""
     with running_apicurio() as url:
         yield url
+
+
+@pytest.fixture(scope="session")
+def hapi() -> Iterator[FhirServer]:
+    with running_hapi() as server:
+        yield server
 
 
 @pytest.fixture(scope="session")

@@ -53,6 +53,7 @@ SERVERS = {
     "curl": Server("curl", "usr/bin/curl", ("curl",)),
     "dovecot": Server("dovecot-imapd", "usr/lib/dovecot/imap", ("dovecot",), ("imap_server",)),
     "gnupg": Server("gnupg", "usr/bin/gpg", ("gpg", "gpgconf")),
+    "hapi": Server(JAVA, "usr/bin/mvn", (), ("hapi",), "hapi", is_shared=True),
     "kafka": Server(JAVA, "usr/bin/mvn", (), ("kafka",), "kafka", is_shared=True),
     "keycloak": Server(JAVA, "usr/bin/mvn", ("kc.sh",), ("keycloak",), "keycloak", is_for_soak=True),
     "libreoffice": Server("libreoffice-calc-nogui", "usr/lib/libreoffice/program/libsclo.so", ("soffice",)),
