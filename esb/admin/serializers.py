@@ -13,6 +13,7 @@ import msgspec
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
+from esb.engine.store.records import QUESTION_CLASS
 
 
 class TextRedactor(Protocol):
@@ -199,6 +200,7 @@ def _count_attempts(row: DeliveryRow) -> int:
     """The number of attempts. The stored number starts again after a release or a move, so that a delivered one counts
     its history."""
     last = row.attempt_rows[-1].n if row.attempt_rows else 0
+    last -= sum(item.kind == QUESTION_CLASS for item in row.attempt_rows)
     return max(row.attempts, last + 1) if row.state == "delivered" else row.attempts
 
 

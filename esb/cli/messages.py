@@ -177,7 +177,8 @@ def print_message(response: MessageDetails) -> None:
                 f"{attempt['ms']} ms {text}"
             )
         if item["state"] == "delivered" and (item["history"] or item["note"]):
-            print_line(f"     {item['attempts']}. {item['ended']} delivered {item['note'][:200]}".rstrip())
+            number = max([item["attempts"], *(attempt["n"] + 1 for attempt in item["history"])])
+            print_line(f"     {number}. {item['ended']} delivered {item['note'][:200]}".rstrip())
         print_sent(item)
     if body := cast("MessageWithBody", response).get("body"):
         print_line("body:")

@@ -308,6 +308,22 @@ class BatchSpec(Struct, frozen=True, forbid_unknown_fields=True):
     result_key: Expression | None = None
 
 
+class AskFirst(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The question that `target` answers before a delivery with an unknown outcome is repeated. `arrived`,
+    `not_arrived` and `response` are evaluated on its answer (`status`, `reply`). `after` is the time in which a request
+    can still take effect."""
+
+    target: str
+    arrived: Expression
+    not_arrived: Expression
+    body: Template | None = field(name="with", default=None)
+    after: Duration | None = None
+    response: Expression | None = None
+
+
+MIN_DEFAULT_QUESTION_WAIT_S = 300.0
+
+
 class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     """One `[target.NAME]`."""
 
@@ -338,6 +354,25 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     dead_letters: str | None = None  # the route that gets a copy of each
     accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
     acknowledged_within: Duration | None = None
+    ask_first: AskFirst | None = None
+    only_reads: bool = False
+
+    @property
+    def question_wait(self) -> Duration:
+        """The time between an unknown outcome and the question of `ask_first`."""
+        stated = None if self.ask_first is None else self.ask_first.after
+        return Duration(max(MIN_DEFAULT_QUESTION_WAIT_S, 2 * self.timeout)) if stated is None else stated
+
+    @property
+    def is_safe_to_repeat(self) -> bool:
+        """Whether a repeat does no harm, by `only_reads` or by the options of the component."""
+        declared = self.component.safe_to_repeat
+        return self.only_reads or (declared is not None and declared(self.options))
+
+    @property
+    def linked_targets(self) -> tuple[str, ...]:
+        """The targets that get values of its deliveries: its members, and the one that answers its question."""
+        return self.members if self.ask_first is None else (*self.members, self.ask_first.target)
 
     @property
     def members(self) -> tuple[str, ...]:

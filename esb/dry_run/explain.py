@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from esb.config.contracts.waivers import Waiver
-from esb.config.model import Config
+from esb.config.model import Config, TargetSpec
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
 from esb.dry_run.field_findings import FieldFindings, builds_body
@@ -285,6 +285,14 @@ def retry_policy_text(config: Config, route: str, target: str) -> str:
         if policy.attempts == "forever"
         else f"{counted(policy.attempts, 'attempt')} or {policy.max_age}"
     )
+    text = f"retry after {policy.first}, each further delay times {policy.factor:g} up to {policy.cap}"
+    return f"{text}; ends after {end}{_question_text(config.targets[target])}"
+
+
+def _question_text(target: TargetSpec) -> str:
+    if (question := target.ask_first) is None:
+        return ""
     return (
-        f"retry after {policy.first}, each further delay times {policy.factor:g} up to {policy.cap}; ends after {end}"
+        f"; {target.question_wait} after a lost response {question.target} is asked: delivered if {question.arrived},"
+        f" sent again if {question.not_arrived}, else parked"
     )

@@ -99,7 +99,7 @@ class Outbound:
         lane = self.lanes.get(rows[0].target)
         if lane is None or not lane.is_connected or lane.flow.is_paused or lane.outcomes.policy.parks_unknown(rows[0]):
             return False
-        if any(map(lane.wrapper.applies_to, {row.media for row in rows})):
+        if lane.question is not None or any(map(lane.wrapper.applies_to, {row.media for row in rows})):
             return False
         window = self.relay.windows[lane.name]
         return lane.queue is window and lane.spec.batch is None and not lane.spec.members and window.has_room_for(rows)

@@ -3,7 +3,7 @@ built, so an empty slot costs a message nothing."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from msgspec import Struct, field
@@ -12,7 +12,8 @@ from esb.clock import Clock
 from esb.config.model import Config, TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
-from esb.engine.delivery.lane_context import KeepAnswer
+from esb.engine.delivery.lane import Lane, Question
+from esb.engine.delivery.lane_context import KeepAnswer, LaneContext
 from esb.engine.delivery.sender import SendWrapper
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, IngressContext, IngressCounters
 from esb.engine.ingress.source_runner import SourceState
@@ -77,6 +78,8 @@ class Slots(Struct, kw_only=True):
     """Each stands around the attempts of a lane, which is then not pipelined."""
     wrap_sender: Callable[[TargetSpec, BusServices], SendWrapper] = SendWrapper
     """Makes the object that completes the deliveries of a lane just before they are sent."""
+    ask_first: Callable[[Lane, Mapping[str, Lane], BusServices, LaneContext], Question] | None = None
+    """Makes the question of a lane whose target has `ask_first`. It gets all lanes of the bus too."""
     keep_answer: KeepAnswer = lambda row, state, receipt, reason: None
     """Chooses the answers of targets that go with their outcome, also to the node that has the message."""
     on_settled: list[OnSettled] = []

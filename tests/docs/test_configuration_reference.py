@@ -54,12 +54,14 @@ params = {{ folder = {{ default = "in" }} }}
 route = {{ from = {{ file = "${{folder}}" }} }}
 """
 TABLES = {
+    '"find"': '[target.find]\nhttp = "GET https://erp.example.org/orders/{message.id}"\n',
     "products": '[lookup.products]\ncsv = "products.csv"\nkey = "sku"\n',
     "terms": "[decision.terms]\ncsv = \"terms.csv\"\nwhen = { country = 'body.country' }\n",
 }
 """Only an example that names one of these gets it: reading them takes a third of a load."""
 ROUTE = {"owner": '"a"', "from": '{ memory = "in" }', "to": '["erp"]', "do": '[{ read = "json" }, { write = "json" }]'}
 CHANNELS = '[notify.ops]\nwebhook = "https://x"\n[notify.pager]\npagerduty = "secret:erp"\n'
+QUESTION_KEYS = ("target", "arrived", "not_arrived")
 BESIDE = {
     "bus": "[bus]\n{line}",
     "bus admin": '[bus]\nadmin_key = "secret:admin"\n{line}',
@@ -98,6 +100,11 @@ BESIDE = {
     "waive at": '[[waive]]\ncode = "W302"\nreason = "r"\nuntil = 2027-03-31\n{line}',
     "waive reason": '[[waive]]\ncode = "W302"\nat = "target.erp"\nuntil = 2027-03-31\n{line}',
     "waive until": '[[waive]]\ncode = "W302"\nat = "target.erp"\nreason = "r"\n{line}',
+    **{
+        f"ask_first {key}": '[target.x]\nmemory = "x"\n[target.x.ask_first]\n{line}\n'
+        + "".join(f"{word} = {WORDS['ask_first'][word]['example']}\n" for word in QUESTION_KEYS if word != key)
+        for key in WORDS["ask_first"]
+    },
     "batch": '[target.x]\nmemory = "x"\nbatch = {{ {line} }}',
     "batch item_key": '[target.x]\nmemory = "x"\nbatch = {{ results = "reply", {line} }}',
     "batch result_key": '[target.x]\nmemory = "x"\nbatch = {{ results = "reply", item_key = "item", {line} }}',
@@ -323,7 +330,9 @@ def test_every_option_of_every_component_has_its_word() -> None:
 def shown(section: str, key: str, example: str) -> str:
     """A table that has the example at its place."""
     line = f"{key} = {example}" if key != "except" else f'window = "Mon-Fri", except = {example}'
-    line = line.replace('", ', '"\n') if section in ("target", "alert") and key != "escalate" else line
+    line = (
+        line.replace('", ', '"\n') if section in ("target", "alert") and key not in ("escalate", "ask_first") else line
+    )
     kind, _, name = section.partition(".")
     beside, route, after = "", dict(ROUTE), ""
     if section == "route":

@@ -19,6 +19,7 @@ from support.logins import SapGateway
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.gnupg import PASSPHRASE, gnupg
+from support.servers.hapi import FhirServer
 from support.servers.kafka import Kafka
 from support.waiting import block_until
 
@@ -351,6 +352,29 @@ def test_the_job_hl7_from_an_analyser(reader: Reader) -> None:
 
 def test_the_job_hl7_own_acknowledgement(reader: Reader) -> None:
     job(reader, "hl7-own-acknowledgement")
+
+
+def test_the_job_hl7_to_fhir_patient(reader: Reader, hapi: FhirServer) -> None:
+    reader.ports |= {"8090": hapi.port, "2575": free_port()}
+    job(reader, "hl7-to-fhir-patient")
+    (patient,) = block_until(lambda: hapi.search("Patient?identifier=urn:example:mrn|4711"))
+    assert (patient["id"], patient["name"], patient["gender"]) == ("mrn-4711", [{"family": "DOE"}], "female")
+    assert patient["birthDate"] == "1980-02"
+
+
+def test_the_job_hl7_to_fhir_observations(reader: Reader, hapi: FhirServer) -> None:
+    reader.ports |= {"8090": hapi.port, "2575": free_port()}
+    job(reader, "hl7-to-fhir-observations")
+    block_until(lambda: hapi.search("Observation?identifier=LAB-41-3"))
+    number, text, missing = (item for n in "123" for item in hapi.search(f"Observation?identifier=LAB-41-{n}"))
+    assert number["valueQuantity"] == {"value": 13.1, "unit": "g/dL"}
+    assert number["subject"] == {"reference": "Patient/mrn-4711"}
+    assert (text["valueString"], missing["status"]) == (">^300", "cancelled")
+    assert not {"valueString", "valueQuantity"} & set(missing)
+
+
+def test_the_page_of_asking_first(reader: Reader) -> None:
+    walk(DOCS / "tasks" / "ask-first.md", reader, {})
 
 
 def test_the_job_hl7_pdf(reader: Reader) -> None:

@@ -17,7 +17,13 @@ from = { http = "POST /orders" }
 to = ["out"]
 """
 LIMITED = PLAIN.replace('/orders"', '/orders", limit = "1/s"')
+ASKING = """
+ask_first = { target = "find", arrived = "status == 200", not_arrived = "status == 404" }
+[target.find]
+http = "GET https://example.org/{message.id}"
+"""
 USES = {
+    "ask_first": (PLAIN.replace('memory = "out"', f'memory = "out"{ASKING}'), {}),
     "caller_limits": (LIMITED, {}),
     "cluster": (PLAIN.replace("[bus]", '[bus]\nbroker = "amqp://127.0.0.1:1/"'), {}),
     "policy": (PLAIN, {"policy.toml": ""}),

@@ -14,7 +14,7 @@ from esb.config.tools.error_pages import read_error_page
 from esb.engine.staged.store.stages import Stage
 from esb.engine.store.journeys import AttemptRow, DeliveryRow
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
-from esb.engine.store.records import is_slip
+from esb.engine.store.records import QUESTION_WAIT_CODE, is_slip
 from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
@@ -285,6 +285,8 @@ def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason
         return WaitReason(why, first.at, None, do, f"esb probe {row.target}")
     if last.at > now:
         why = f"{why}; {_CLOCK_SET_BACK}"
+    if last.code == QUESTION_WAIT_CODE:
+        return WaitReason(why, first.at, row.due, "nothing to do: the first request could still arrive")
     do = _RETRY_ADVICE.get(last.kind, _DEFAULT_ADVICE).format(name=row.target)
     return WaitReason(why, first.at, row.due, do, f"esb waiting now {row.target}")
 

@@ -29,7 +29,7 @@ from esb.engine.store.outbox.rows import (
     unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import FIRST_REQUEST_NR, NewBody
+from esb.engine.store.records import FIRST_REQUEST_NR, QUESTION_WAIT_CODE, NewBody
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
 
@@ -289,11 +289,13 @@ def discard_messages(transaction: Transaction, rows: Iterable[int], act: Operato
 def retry_now(
     transaction: Transaction, target: str, limit: int, act: OperatorAction = OperatorAction(what="now")
 ) -> int:
-    """Makes waiting retries of a target due now; returns how many, `limit` at most."""
+    """Makes waiting retries of a target due now; returns how many, `limit` at most. The wait before the first
+    question of `ask_first` stays: the request could still arrive."""
     rows = transaction.db.execute(
-        "UPDATE delivery SET due = ? WHERE id IN (SELECT id FROM delivery WHERE target = ? AND state = 'due'"
-        " AND due IS NOT NULL AND due > ? ORDER BY due LIMIT ?)",
-        (transaction.now, target, transaction.now, limit),
+        "UPDATE delivery SET due = ? WHERE id IN (SELECT id FROM delivery d WHERE target = ? AND state = 'due'"
+        " AND due IS NOT NULL AND due > ? AND ? IS NOT"
+        " (SELECT code FROM attempt WHERE delivery = d.id ORDER BY n DESC LIMIT 1) ORDER BY due LIMIT ?)",
+        (transaction.now, target, transaction.now, QUESTION_WAIT_CODE, limit),
     )
     log_action(transaction, act, f"target {target}")
     return rows.rowcount

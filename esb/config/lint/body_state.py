@@ -17,7 +17,17 @@ from esb.config.lint.table_columns import AddedRow, missing_in_rows, rows_after
 from esb.config.lint.two_meanings import reversed_elements, two_meanings
 from esb.config.lint.unknown_fields import FieldAccessChecker, KnownFields, LocatedText
 from esb.config.map_fields import Computed, Each, expressions_of
-from esb.config.model import CaseSpec, ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec, TopicSpec
+from esb.config.model import (
+    CaseSpec,
+    ComponentSpec,
+    Config,
+    Place,
+    RecipientSpec,
+    RouteSpec,
+    StepSpec,
+    TargetSpec,
+    TopicSpec,
+)
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
@@ -117,7 +127,7 @@ class BodyFlow:
             return self._check_output(to, body)
         self._contract_flow.check(to, self._apply_unchecked(target.do[:-1] if target.accepts else (), body).fields)
         body = self._apply_steps(target.do, body)
-        parts = [target, *(self._config.targets[name] for name in target.members if name in self._config.targets)]
+        parts = filter(None, (target, *map(self._config.targets.get, target.linked_targets)))
         texts = [(text, place) for part in parts for text, place in expressions_in(part) if isinstance(text, Template)]
         texts += [(target.order_by, (*target.place, "order_by"))] if target.order_by is not None else []
         for text, place in texts:
@@ -463,3 +473,5 @@ def expressions_in(spec: ComponentSpec) -> Iterator[tuple[Template | Expression,
     for path, value in leaves(spec.options):
         if isinstance(value, (Template, Expression)):
             yield value, _place_of(spec, path)
+    if isinstance(spec, TargetSpec) and spec.ask_first is not None and spec.ask_first.body is not None:
+        yield spec.ask_first.body, (*spec.place, "ask_first", "with")

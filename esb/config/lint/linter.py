@@ -15,6 +15,7 @@ from esb.config.lint.feedback import check_feedback
 from esb.config.lint.given_fields import check_given_fields
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
+from esb.config.lint.questions import check_questions
 from esb.config.lint.replies import ReplyRules, check_reply_headers
 from esb.config.lint.secret_names import SecretNames
 from esb.config.lint.spelt_values import check_spelt_values
@@ -205,6 +206,7 @@ class Linter:
         check_target_names(self._config, self._diagnostics)
         check_slip_stops(self._config, self._diagnostics)
         check_batches(self._config, self._diagnostics, self._expressions)
+        check_questions(self._config, self._diagnostics, self._expressions)
         check_packed_bodies(self._config, self._diagnostics)
         check_send_times(self._config, self._diagnostics)
         check_shared_lines(self._config, self._diagnostics)
@@ -394,14 +396,13 @@ class Linter:
         policy = self._config.retry.get(spec.retry)
         named = spec.id_header is not None or "headers" not in keys.struct_keys(component.options)
         knows = component.idempotent == "yes" or (component.idempotent == "by id" and named)
-        is_safe = component.safe_to_repeat is not None and component.safe_to_repeat(spec.options)
-        if policy is None or policy.unknown.as_ == "park" or knows or is_safe:
+        if policy is None or policy.unknown.as_ == "park" or knows or spec.is_safe_to_repeat or spec.ask_first:
             return
         message = f'if a response gets lost, target "{spec.name}" may receive a message twice'
         hint = "accept that"
         if component.idempotent == "by id":
             hint = 'write id_header = "Idempotency-Key" if it checks such a header'
-        hint += ', or use a retry policy with unknown = { as = "park" }'
+        hint += ', or use a retry policy with unknown = { as = "park" }, or write ask_first or only_reads = true'
         self._diagnostics.warn(spec.place, "W302", message, hint, key=True)
 
     def _check_timeout(self, spec: TargetSpec) -> None:

@@ -15,6 +15,7 @@ def find_missing_features(config: Config) -> list[Problem]:
     sources = [source for route in config.routes.values() for source in route.sources]
     used = {
         "alerts": config.alerts,
+        "ask_first": any(target.ask_first for target in config.targets.values()),
         "caller_limits": any(source.limit or source.quota or source.version for source in sources),
         "canary": config.bus.canary,
         "cluster": config.bus.broker != "embedded",

@@ -39,6 +39,7 @@ def _find_unused(config: Config) -> Iterator[Place]:
     routes, targets = config.routes.values(), config.targets
     used_targets = {to.target for route in routes for to in route.recipients}
     used_targets |= {name for spec in specs_naming_targets(config) for name in spec.target_names}
+    used_targets |= {name for target in targets.values() for name in target.linked_targets}
     used_targets |= {name for probe in config.probes for name in probe.to.values()}
     used_targets |= {name for route in routes for step in route.do for name in step.callees}
     yield from (target.place for name, target in targets.items() if name not in used_targets and target.off is None)

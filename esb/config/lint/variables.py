@@ -149,7 +149,7 @@ class _Flow:
         known = self._follow(target.do, known)
         self._entered.pop()
         self._read(target.order_by, (*target.place, "order_by"), known, is_template=True)
-        for part in filter(None, (target, *map(self._config.targets.get, target.members))):
+        for part in filter(None, (target, *map(self._config.targets.get, target.linked_targets))):
             for text, place in expressions_in(part):
                 self._read(text, place, known, is_template=isinstance(text, Template))
         return known

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import Place, RecipientChoice, RecipientSpec, StepSpec, TargetBacklog, TargetSpec
+from esb.config.model import AskFirst, Place, RecipientChoice, RecipientSpec, StepSpec, TargetBacklog, TargetSpec
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.sections import short_forms as forms
 from esb.config.sections.batches import read_batch
@@ -89,11 +89,26 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         dead_letters=read_dead_letters(context, name, found.common_keys),
         accepts=section.text("accepts", None),
         acknowledged_within=section.quantity("acknowledged_within", Duration),
+        ask_first=_read_question(context, found.common_keys.get("ask_first"), (*place, "ask_first")),
+        only_reads=section.flag("only_reads"),
     )
     if spec.members and spec.acknowledged_within is not None:
         message = "a group of targets sends nothing itself, and waits for no acknowledgement"
         context.report_invalid((*place, "acknowledged_within"), message, "write it in each of its members")
     return spec
+
+
+def _read_question(context: ParseContext, value: Any, place: Place) -> AskFirst | None:
+    if value is None:
+        return None
+    if not isinstance(value, Mapping):
+        hint = 'write ask_first = { target = "NAME", arrived = "reply.total > 0", not_arrived = "reply.total == 0" }'
+        context.report_invalid(place, "ask_first must be { ... }", hint)
+        return None
+    found: AskFirst | None = values.convert(value, AskFirst, place, context.diagnostics)
+    if found is not None:
+        context.check_reference(found.target, context.names.targets, (*place, "target"), "target", "E206", offset=0)
+    return found
 
 
 def _default_order(component: Component[Any], options: Any) -> Template | None:

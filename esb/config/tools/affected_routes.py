@@ -130,7 +130,7 @@ def _used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
     for place in (*required_places(route, config.targets, config.maps), *tapped):
         yield place
         target = config.targets.get(str(place[1])) if place[0] == "target" else None
-        yield from (("target", name) for name in (() if target is None else target.members))
+        yield from (("target", name) for name in (() if target is None else target.linked_targets))
     yield from (("topic", recipient.topic) for recipient in route.recipients if recipient.topic is not None)
 
 

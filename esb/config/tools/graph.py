@@ -78,10 +78,10 @@ def list_recipients(route: RouteSpec, config: Config) -> set[str]:
 
 
 def list_targets(names: Iterable[str], config: Config) -> list[str]:
-    """The targets among these names, with the members of groups."""
+    """The targets among these names, with the members of groups and the targets that answer their questions."""
     found = [name for name in names if name in config.targets]
     for name in found:
-        found += [item for item in config.targets[name].members if item in config.targets and item not in found]
+        found += [item for item in config.targets[name].linked_targets if item in config.targets and item not in found]
     return found
 
 

@@ -66,6 +66,7 @@ SECTIONS: Final[Mapping[str, type[Struct]]] = {
     "defaults": model.Defaults,
     "retain": model.Retention,
     "batch": model.BatchSpec,
+    "ask_first": model.AskFirst,
     "listener": model.Listener,
     "listener.tls": model.TlsOptions,
     "tls": Tls,

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.model import TargetSpec
 from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, decide
@@ -67,20 +68,22 @@ class TargetFailurePolicy:
     def __init__(self, settings: LaneSettings, flow: FlowControl, *, repeatable: bool = False) -> None:
         self._settings = settings
         self._flow = flow
-        self._repeatable = repeatable
+        self._asks_first = settings.spec.ask_first is not None
+        self._resolves_unknown = self._asks_first or settings.spec.only_reads
+        self._may_park = not (repeatable or self._resolves_unknown)
 
     def parks_unknown(self, row: StoredDelivery) -> bool:
-        return not self._repeatable and self._settings.policy_of(row).unknown.as_ == "park"
+        return self._may_park and self._settings.policy_of(row).unknown.as_ == "park"
 
     def needs_begin_record(self, row: StoredDelivery) -> bool:
         """On a broker the next node repeats a delivery by itself, unless it learns that this one had begun it."""
-        return self.parks_unknown(row)
+        return self._asks_first or self.parks_unknown(row)
 
     def recorded_begins(self) -> int:
         settings = self._settings
         policies = (settings.policy, *settings.route_policies.values())
-        parks = not self._repeatable and any(policy.unknown.as_ == "park" for policy in policies)
-        return settings.spec.concurrency if parks else 0
+        parks = self._may_park and any(policy.unknown.as_ == "park" for policy in policies)
+        return settings.spec.concurrency if parks or self._asks_first else 0
 
     def age(self, since: float, now: float) -> float:
         return self._flow.age(since, now)
@@ -94,6 +97,10 @@ class TargetFailurePolicy:
         policy = self._settings.policy_of(row)
         if counts:
             self._flow.record_failure(failure, policy)
+        if failure.kind == "unknown" and self._resolves_unknown:
+            if self._asks_first:  # the question has its own wait, and applies the limits of the policy
+                return RetryAt(now)
+            failure = replace(failure, kind="transient")
         decision = decide(policy, failure, history, now)
         next_probe = self._flow.next_probe if failure.kind in ("transient", "unknown") else None
         match decision:

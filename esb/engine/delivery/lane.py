@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import repeat
-from typing import Any
+from typing import Any, Protocol
 
 from esb.config.model import TargetSpec
 from esb.config.policies.retry import RetryPolicy
@@ -39,6 +40,15 @@ SUSPENDED_RETRIES_PER_S = 10.0
 FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
 
 
+class Question(Protocol):
+    """Finds out whether deliveries with an unknown outcome have arrived, before the lane repeats them."""
+
+    def applies_to(self, row: StoredDelivery, /) -> bool: ...
+
+    async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any], /) -> Callable[[], None]:
+        """Returns a function that hands an outcome for each delivery to the store."""
+
+
 class Lane:
     """The deliveries of one target: `concurrency` workers, a rate limit and a pause."""
 
@@ -60,6 +70,7 @@ class Lane:
         self.flow = flow
         self.wrapper = wrapper
         self.outcomes = outcomes
+        self.question: Question | None = None
         self._grouping = grouping
         self._context = context
         self._rate_limit = context.limits.token_bucket(spec)
@@ -129,7 +140,10 @@ class Lane:
             if self._draining or not flow.admit():
                 self._requeue(batch)
                 continue
-            if batch.rows[0].crashes >= MAX_CRASHES - 1:
+            if self.question is not None and (doubtful := list(filter(self.question.applies_to, batch.rows))):
+                self._requeue(Batch("", [row for row in batch.rows if not self.question.applies_to(row)]))
+                await self._ask_first(self.question, doubtful, task)
+            elif batch.rows[0].crashes >= MAX_CRASHES - 1:
                 await self._try_alone(batch, task)
             elif self._is_unlimited and flow.pause is None and not self.settings.expiry_suspended:
                 await self._attempt(batch, task)
@@ -147,6 +161,20 @@ class Lane:
             await asyncio.get_running_loop().create_future()
         if self.flow.pause is not None:
             await self.flow.wait_until_open()
+
+    async def _ask_first(self, question: Question, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> None:
+        """Sends nothing. A delivery that has not arrived comes back from the store."""
+        self._under_way += 1
+        try:
+            record = await question.ask(rows, task)
+        except BaseException:
+            self._release(Batch("", rows))
+            raise
+        else:
+            record()
+        finally:
+            self._under_way -= 1
+            self._notify_if_idle()
 
     async def _try_alone(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Tries a delivery that was under way in two crashes while no other suspect is: a third crash then parks the
@@ -260,7 +288,7 @@ class Lane:
         return self.is_connected and self.flow.admit_for_group()
 
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
-        """Sends a delivery of a group that this target is a member of, within the rate limit of this target."""
+        """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
         self._under_way += 1
         try:
             await self._rate_limit.acquire()

@@ -75,7 +75,10 @@ def make_lane(
         grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
-    return Lane(settings, connection, flow, grouping, outcomes, context, wrapper=wrapper)
+    lane = Lane(settings, connection, flow, grouping, outcomes, context, wrapper=wrapper)
+    if spec.ask_first is not None and slots.ask_first is not None:
+        lane.question = slots.ask_first(lane, lanes, services, context)
+    return lane
 
 
 def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:

@@ -280,6 +280,8 @@ class OutcomeWriter:
 
         failure = classify(error)
         failure = replace(failure, text=mask(failure.text))
+        if self._settings.spec.ask_first is not None and _may_have_acted(failure, exchange):
+            failure = replace(failure, kind="unknown")
         self._counters(row).failed(row.route, row.target, failure.kind)
         self._log_failure(row, failure, error, fields)
         evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
@@ -327,6 +329,12 @@ class OutcomeWriter:
             delivery=row, state="due", due=now, counts=False, maybe_sent=True, reason="interrupted", attempt=attempt
         )
         self.settle(outcome)
+
+    def end(self, row: StoredDelivery, disposition: Dead | Park, record: AttemptRecord) -> None:
+        """Makes a delivery a dead letter, or parks it, without another attempt."""
+        failure = Failure("unknown" if isinstance(disposition, Park) else "transient", record.code, disposition.reason)
+        outcome, reply = self._decide(row, failure, disposition, record, ALONE, None)
+        self.settle(replace(outcome, counts=False, leaves_batch=True), reply)
 
     def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
         """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
@@ -492,6 +500,12 @@ class OutcomeWriter:
                 failure.code,
                 extra=about_delivery(row, "attempt.failed", failure.code),
             )
+
+
+def _may_have_acted(failure: Failure, exchange: Exchange | None) -> bool:
+    """A server can fail after its work, and a gateway can lose the response. Only 503 says that nothing was done."""
+    status = 0 if exchange is None else exchange.status or 0
+    return failure.kind == "transient" and status >= 500 and status != 503
 
 
 def _answer_of(receipt: Receipt | None) -> Answer:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import cached_property
@@ -427,9 +428,11 @@ class RouteCompiler:
         )
 
     def _placeholders(self, spec: TargetSpec) -> tuple[Placeholder, ...]:
-        """The placeholders of the target and of its members, since any member may get the delivery."""
-        specs = [spec, *(self._config.targets[name] for name in spec.members if name in self._config.targets)]
-        found = [item for part in specs for item in iter_placeholders(part.options, self._environment)]
+        """The placeholders of the target and of its members, since any member may get the delivery, and of its
+        question."""
+        specs = [spec, *filter(None, map(self._config.targets.get, spec.linked_targets))]
+        options = [*(part.options for part in specs), question_body(spec, self._environment)]
+        found = [item for part in options for item in iter_placeholders(part, self._environment)]
         parts = {item.key: [part for other in found if other.key == item.key for part in other.parts] for item in found}
         return tuple({item.key: replace(item, parts=tuple(parts[item.key])) for item in found}.values())
 
@@ -620,6 +623,16 @@ def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeh
                 as_key = KeyTemplate(alone, environment.format) if quote == AS_KEY else None
                 own = tuple(part for part in parts if part.programs[0] is segment)
                 yield Placeholder(placeholder_key(segment.text, quote), segment, quote, as_key, own, environment.format)
+
+
+def question_body(spec: TargetSpec, environment: Environment) -> Template | None:
+    """`with` of a target's question, as a template that gives JSON. A single expression keeps the type of its value."""
+    if spec.ask_first is None or spec.ask_first.body is None:
+        return None
+    segments = environment.compile_template(spec.ask_first.body).segments
+    parts = [json.dumps(part, ensure_ascii=False) if isinstance(part, str) else f"({part.text})" for part in segments]
+    value = parts[0] if len(parts) == 1 else " + ".join(['""', *(f"string({part})" for part in parts)])
+    return Template(f"{{toJson({value})}}")
 
 
 def placeholder_key(text: str, quote: str | None) -> str:

@@ -30,6 +30,11 @@ SLIP_PREFIX = "slip:"
 FIRST_REQUEST_NR = 1000
 """Deliveries with numbers from here on are requests of a message: 3000 is the request of the route's third step, 3001
 its repeat."""
+WAITS_TO_ASK, MAY_REPEAT = QUESTION_NOTES = "waits for its question", "may be sent again"
+"""The notes of a delivery with `ask_first`: the question is asked when it is due; the question is answered. An attempt,
+a crash and a restore remove the note."""
+QUESTION_CLASS, QUESTION_WAIT_CODE = "question", "D560"
+"""The class of the records about a question, among the attempts of a delivery, and the code of its wait."""
 
 
 def slip_key(uid: str, number: int) -> str:
@@ -222,8 +227,15 @@ class StoredDelivery(Struct):
     batch: str = ""  # the batch it was sent in, where its target takes several at once
     is_released: bool = False  # released by an operator, and not tried since
     maybe_received: bool = False  # the target may have it: no response came, or the node that sent it was lost
+    question: str = ""  # one of QUESTION_NOTES, or none
     exchange: Exchange | None = None  # the adapter's report on the running attempt
     trace_headers: Mapping[str, str] | None = None  # the trace context of that attempt
+
+    def doubt_if_before(self, until: float, wait_s: float, now: float) -> None:
+        """Marks the delivery as possibly sent if the store has lost the attempts before `until`. Its question waits
+        from that time, and not anew for each delivery of an order key."""
+        if self.accepted_at < until and not (self.maybe_sent or self.question):
+            self.maybe_sent, self.question = True, WAITS_TO_ASK if now >= until + wait_s else ""
 
     @property
     def is_request(self) -> bool:

@@ -13,8 +13,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from esb.engine.store.counter_guards import cast_doubt
+from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import QUESTION_NOTES
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
 from esb.engine.store.sqlite.selects import select_value
 
@@ -115,10 +117,17 @@ def start_copy(transaction: Transaction, folder: Path) -> None:
     # The broker's deliveries of the time of the copy have had their outcome; no receipt for them reaches a copy.
     query = "UPDATE delivery SET state = 'due', due = ?, maybe_sent = 1, note = '' WHERE state = 'forwarded'"
     transaction.db.execute(query, (transaction.now,))
+    forget_questions(transaction)
     transaction.db.execute("DELETE FROM pause WHERE scope = ?", (_COPY,))
     transaction.db.execute(_MARK, (_BUS, str(found), RESTORE_ACTOR))
     cast_doubt(transaction, f"they are from a copy of {found.taken}, and later numbers are not in it")
     log_action(transaction, OperatorAction(what="restore", actor="bus", why=str(found)), "store")
+
+
+def forget_questions(transaction: Transaction) -> None:
+    """Lets each question wait and be asked anew: its delivery may have been sent since."""
+    query = f"UPDATE delivery SET note = '' WHERE state = 'due' AND {opened('note')} IN (?, ?)"
+    transaction.db.execute(query, QUESTION_NOTES)
 
 
 def pause_each(transaction: Transaction, things: Iterable[tuple[str, str]]) -> None:

@@ -54,6 +54,8 @@ class StartReport(Struct, frozen=True, kw_only=True):
     poisoned: int
     node: str
     generation: int
+    unsure_until: float
+    """Attempts before this time may have left no record: the store was restored, or the machine went down."""
     crashes: Mapping[tuple[str, str], int]
     waiting: Mapping[str, tuple[int, int]]
     keys: StoreKeys
@@ -88,12 +90,17 @@ def begin_run(
     transaction = Transaction(db, numbers, clock.now())
     poisoned = _count_crashes(transaction, journal)
     _shift_due_times(transaction)
+    if not clean and db.execute("SELECT boot FROM node").fetchone()[0] not in (None, _boot_id()):
+        count_crashes(transaction, (), [("machine", "")])  # the journal of the work in progress is not synced
+        restored_copy.forget_questions(transaction)
     restored_copy.start_copy(transaction, folder)
     save_clock(transaction)
     db.execute("UPDATE node SET clean = 0")
     db.execute("COMMIT")
     restored_copy.save_file_numbers(folder)
     node, generation = db.execute("SELECT id, generation FROM node").fetchone()
+    restored = min(generation + 1, transaction.now)  # the generation of a copy is the second of its first start
+    went_down = db.execute("SELECT coalesce(max(at), 0) FROM crash WHERE kind = 'machine'").fetchone()[0]
     return StartReport(
         clean=bool(clean),
         check_later=not clean and not small,
@@ -101,6 +108,7 @@ def begin_run(
         poisoned=poisoned,
         node=node,
         generation=generation,
+        unsure_until=max(went_down, restored),
         crashes=_read_crashes(db, clock.now()),
         waiting=engine_queries.waiting_by_target(db),
         keys=read_keys(db),

@@ -82,6 +82,10 @@ def list_target_rules(target: TargetSpec, policy: RetryPolicy) -> Iterator[Rule]
         yield f"It has {target.open_after}", "The target is paused until a test delivery succeeds."
     yield "It asks for a pause", f"The delivery waits as long as asked, at most {policy.throttled.cap} each time."
     unknown = _OUTCOMES["park"] if policy.unknown.as_ == "park" else f"{again}, with the same id."
+    if target.ask_first is not None:
+        unknown = f"After {target.question_wait} {target.ask_first.target} is asked whether it has arrived."
+    elif target.only_reads:
+        unknown = f"{again}, because it only reads."
     yield f"It does not answer within {target.timeout}", f"The target may have the delivery. {unknown}"
     paused = f"The target is paused, and one delivery is tried every {policy.auth.probe}."
     yield "It refuses the login", paused if policy.auth.pause == "target" else f"{again}."

@@ -26,6 +26,7 @@ from esb.admin.messages.step_view import MAX_BODY_CHARS
 from esb.admin.monitoring.status import BusStatus
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
+from esb.engine.store.records import QUESTION_CLASS
 from esb.features.page.formats import to_seconds
 from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.rendering import command, url
@@ -105,7 +106,9 @@ def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> It
         texts = [text for key, text in attempt["said"].items() if key not in (CIRCUIT_OPEN, RETRY_AFTER)]
         detail = " ".join([f"{format_failure(attempt, target)}:", *texts])
         title, node = f"Attempt {attempt['n']} failed", {"node": attempt["node"]}
-        yield Event(at=to_seconds(attempt["at"]), tone="failing", title=title, detail=detail, **place | node)
+        is_question = attempt["class"] == QUESTION_CLASS
+        tone, title = ("waiting", "Has it arrived?") if is_question else ("failing", title)
+        yield Event(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)
     if delivery["ended"]:
         detail = delivery["note"] if state == "delivered" else delivery["reason"]
         tone, node = _TONES.get(state, "attention"), {"node": delivery["node"] or place["node"]}

@@ -147,7 +147,7 @@ def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
     targets = {to.target for name in names for to in config.routes[name].recipients}
     steps = [step for name in names for step in steps_before_delivery(config.routes[name], config.targets)]
     targets |= {target for step in steps for target in (*step.target_names, *step.callees)}
-    targets |= {member for name, spec in config.targets.items() if name in targets for member in spec.members}
+    targets |= {member for name, spec in config.targets.items() if name in targets for member in spec.linked_targets}
     return replace(
         config,
         routes={name: route for name, route in config.routes.items() if name in names},

@@ -16,6 +16,8 @@ from esb.engine.store.outbox.rows import END_SEVERITY, ENDED_IN_PLANNING, STATE_
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import (
     AWAITED_ORIGINS,
+    MAY_REPEAT,
+    QUESTION_NOTES,
     AttemptRecord,
     Settlement,
     SettlementResult,
@@ -51,8 +53,8 @@ _NOT_DONE = "SELECT id, state FROM message WHERE id IN (SELECT value FROM json_e
 _BEFORE = Columns("""d.state, d.attempts, d.line, d.order_key, d.size, m.accepted_at, m.open, m.worst,
 m.state AS message_state, m.stage, m.route, d.target""")
 _FOUND = f"""SELECT {_BEFORE} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
-_SETTLE = """UPDATE delivery SET state = ?, due = ?, attempts = attempts + ?, crashes = 0,
-maybe_sent = max(maybe_sent, ?), error = ?, cause = ?, note = ?, fingerprint = ?, ended_at = ?,
+_SETTLE = """UPDATE delivery SET state = ?, due = ?, attempts = attempts + ?, crashes = crashes * ?,
+maybe_sent = max(maybe_sent * ?, ?), error = ?, cause = ?, note = ?, fingerprint = ?, ended_at = ?,
 batch = CASE WHEN ? THEN '' ELSE batch END WHERE id = ?"""
 _OPEN = """UPDATE message SET open = ?, worst = ?,
 closed_at = CASE WHEN closed_at IS NULL THEN NULL ELSE coalesce(?, closed_at) END WHERE id = ?"""
@@ -76,6 +78,9 @@ def save_records(transaction: Transaction, outcomes: Sequence[Settlement]) -> No
         for row in (item.delivery,)
     ]
     _SAVE.insert(transaction.db, rows)
+    for item in outcomes if len(rows) < len(outcomes) else ():
+        if item.delivery.maybe_sent and item.sent is None and item.state == "delivered":  # an earlier attempt arrived
+            transaction.db.execute("UPDATE sent SET delivered_at = ? WHERE delivery = ?", (now, item.delivery.row))
 
 
 class ConcurrentChange(Exception):
@@ -203,7 +208,9 @@ def settle(
         else None
     )
     why = (item.reason, item.cause) if after == item.state else ("parked during the delivery", "")
-    given = (after, due, item.counts, item.maybe_sent, *why, item.note, mark, ended, item.leaves_batch, row.row)
+    # A question is no attempt, so the crashes go on counting. Its answer replaces an earlier doubt.
+    doubts = (after == "due" and item.note in QUESTION_NOTES, item.note != MAY_REPEAT, item.maybe_sent)
+    given = (after, due, item.counts, *doubts, *why, item.note, mark, ended, item.leaves_batch, row.row)
     transaction.db.execute(_SETTLE, given)
     record_nodes(transaction, (row,))
     save_records(transaction, (item,))

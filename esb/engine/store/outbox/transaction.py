@@ -26,7 +26,7 @@ from esb.engine.store.outbox.rows import (
     read_params,
     unpack_texts,
 )
-from esb.engine.store.records import StoredDelivery, is_slip
+from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, is_slip
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
@@ -242,4 +242,5 @@ def _delivery(cells: Row) -> StoredDelivery:
         batch=row.batch,
         is_released=row.note == RELEASED_NOTE,
         maybe_received=row.note == MAYBE_SENT_NOTE,
+        question=row.note if row.note in QUESTION_NOTES else "",
     )

@@ -305,6 +305,7 @@ class DeliveryConsumer:
         entry = self._frames.get(row.row)
         row.maybe_received = entry is not None and entry[0].frame.redelivered
         row.is_released = row.is_released and not row.maybe_received
+        row.question = "" if row.maybe_received else row.question
         # The outbox may send a delivery again before it has recorded the first sending. A released delivery starts
         # again.
         if row.maybe_received or (entry is not None and not row.since):

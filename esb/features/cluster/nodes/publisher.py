@@ -84,6 +84,7 @@ class Publisher:
 
     Some deliveries must not be sent twice (`needs_begin_record`). Such a delivery is published once, in a frame of its
     own. If it is unknown whether the broker has it, it is parked for an operator, unless its outcome arrives after all.
+    With `ask_first` it is published again, marked as possibly sent.
     """
 
     def __init__(
@@ -206,7 +207,7 @@ class Publisher:
             if row.row in self._store.erased_deliveries:
                 self._window.release(row)
                 continue
-            if (row.crashes or row.maybe_received) and self._needs_begin_record(row):
+            if (row.crashes or row.maybe_received) and self._parks_unsure(row):
                 uncertain.append(row)
                 continue
             queue = self._queues.queue_for(row.order_key)
@@ -218,12 +219,16 @@ class Publisher:
             if body is None:
                 self._deliver_locally(row)
                 continue
+            self._sent_deliveries.doubt_if_restored(row)
             frame.heads.append(row)
             frame.add(row, body)
             await self._add_followers(frame, followers.get(row.row, ()))
         self._requeue(remaining)
         await asyncio.gather(*map(self._park, uncertain))
         return [load for load in frames.values() if load.rows]
+
+    def _parks_unsure(self, row: StoredDelivery) -> bool:
+        return self._needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)
 
     async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
         """The deliveries that may be published directly behind the first of their order key, so that a key does not
@@ -246,6 +251,7 @@ class Publisher:
             if body is None:
                 self._window.release(row)
                 return
+            self._sent_deliveries.doubt_if_restored(row)
             frame.add(row, body)
 
     async def _read_body(self, row: StoredDelivery) -> bytes | None:
@@ -326,10 +332,11 @@ class Publisher:
         for row in reversed(frame.rows):
             if not self._sent_deliveries.unmark_sent(row):
                 continue  # the broker had it after all, and its outcome has arrived
-            if unsure and self._needs_begin_record(row):
+            if unsure and self._parks_unsure(row):
                 await self._park(row)
             elif row.row in heads:
                 row.maybe_sent, row.is_released = row.maybe_sent or unsure, row.is_released and not unsure
+                row.question = "" if unsure else row.question
                 self._window.requeue(row)
             else:
                 self._window.release(row)

@@ -16,7 +16,7 @@ from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
 from esb.engine.store.outbox.transaction import read_deliveries
-from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
+from esb.engine.store.records import QUESTION_NOTES, DeliveryState, Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
 from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
@@ -73,6 +73,16 @@ class SentDeliveries:
         stored = await self._store.query(broker_sent.read_forwarded, target, queue)
         rows = {row.row: row for row in stored} | self._sent
         return {(row.row, self._sending_numbers.get(row.row, 0)): row for row in rows.values() if row.holder == queue}
+
+    def asks_first(self, target: str) -> bool:
+        """Whether the node that delivers asks before it repeats."""
+        return target in self.targets and self.targets[target].ask_first is not None
+
+    def doubt_if_restored(self, row: StoredDelivery) -> None:
+        """Marks a delivery for its question. Other nodes do not know that this store has lost attempts."""
+        if self.asks_first(row.target):
+            wait_s = self.targets[row.target].question_wait
+            row.doubt_if_before(self._store.start.unsure_until, wait_s, self._clock.now())
 
     async def take_back(self, rows: Sequence[StoredDelivery]) -> None:
         """Requeues deliveries that a node may have started. Raises StoreError."""
@@ -140,6 +150,7 @@ class SentDeliveries:
     ) -> asyncio.Future[SettlementResult]:
         row.delivered_by = by
         spec = self.targets.get(row.target)
+        is_unsure = receipt.state == "due" and receipt.maybe_sent and receipt.note not in QUESTION_NOTES
         settlement = Settlement(
             delivery=row,
             state=receipt.state,
@@ -149,7 +160,7 @@ class SentDeliveries:
             attempt=receipt.attempt_at(by),
             counts=receipt.counts,
             maybe_sent=receipt.maybe_sent,
-            note=MAYBE_SENT_NOTE if receipt.state == "due" and receipt.maybe_sent else receipt.note,
+            note=MAYBE_SENT_NOTE if is_unsure else receipt.note,
             reply=receipt.reply,
             decides=receipt.decides,
             when_stuck="block" if spec is None else spec.when_stuck,

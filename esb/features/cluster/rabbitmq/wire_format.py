@@ -54,6 +54,7 @@ class WireDelivery(Struct, frozen=True, array_like=True):
     batch: str = ""
     is_released: bool = False
     due: float = 0.0
+    question: str = ""
 
 
 class DeliveryFrame(Struct, frozen=True, array_like=True):
@@ -150,6 +151,7 @@ def to_wire(row: StoredDelivery, body: bytes) -> WireDelivery:
         batch=row.batch,
         is_released=row.is_released,
         due=row.due,
+        question=row.question,
     )
 
 
@@ -180,6 +182,7 @@ def from_wire(item: WireDelivery, target: str, number: int) -> StoredDelivery:
         since=item.since,
         batch=item.batch,
         is_released=item.is_released,
+        question=item.question,
     )
 
 

@@ -1,0 +1,77 @@
+"""Checks `ask_first` of targets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from esb.config.lint.body_state import expressions_in
+from esb.config.model import AskFirst, Config, Place, TargetSpec
+from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+from esb.plugin.option_types import Template
+
+_WITHOUT_BODY = ("GET ", "HEAD ")
+_CHANGING = ("PUT ", "DELETE ")
+"""Methods that may be repeated, but do not only read."""
+
+
+def check_questions(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
+    """Reports a question that cannot be asked or could do harm, and warns of a lost response that somebody needs."""
+    for target in config.targets.values():
+        if (question := target.ask_first) is None:
+            continue
+        here: Place = (*target.place, "ask_first")
+        for key in ("arrived", "not_arrived", "response"):
+            if (text := getattr(question, key)) is not None:
+                expressions.check(text, (*here, key), template=False, scope="answer")
+        if question.body is not None:
+            expressions.check(question.body, (*here, "with"), template=True, scope="message")
+        asked = config.targets.get(question.target)
+        for reason, hint in (*_own_conflicts(config, target), *(_unfit(question, asked) if asked else ())):
+            diagnostics.add(here, "E560", f'target "{target.name}" cannot ask first: {reason}', hint, key=True)
+        if question.response is None and (route := _route_with_response(config, target.name)):
+            message = f'route "{route}" takes the response of "{target.name}", and gets none when it is lost'
+            diagnostics.warn(here, "W560", message, 'add response = "reply" or a part of it to ask_first', key=True)
+
+
+def _own_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, str]]:
+    if target.only_reads:
+        yield "it only reads", "remove one of them"
+    if target.members or any(target.name in group.members for group in config.targets.values()):
+        yield "it is a group of targets, or a member of one", "remove ask_first"
+
+
+def _unfit(question: AskFirst, asked: TargetSpec) -> Iterator[tuple[str, str]]:
+    """The first reason why this target cannot answer, with a hint."""
+    call = str(asked.main_value) if "http" in asked.traits else ""
+    reads = asked.only_reads or (asked.is_safe_to_repeat and not call.startswith(_CHANGING))
+    own = next((key for key in ("members", "do", "batch", "ask_first") if getattr(asked, key)), None)
+    texts = [text for text, _ in expressions_in(asked) if isinstance(text, Template)]
+    if asked.responds == "no":
+        yield f"{asked.name} gives no response", "name a target that responds"
+    elif own is not None:
+        yield f"{asked.name} has {own}", "name a target without it; `with` gives the body of the question"
+    elif not reads:
+        yield f"{asked.name} may change something", f"if it does not, write only_reads = true in [target.{asked.name}]"
+    elif not any("{" in text.replace("{{", "") for text in (*texts, _sent_body(question, call))):
+        yield "the question is the same for every message", "put a value such as {body.id} into it"
+
+
+def _sent_body(question: AskFirst, call: str) -> str:
+    """The body of the question as a template."""
+    return "" if call.startswith(_WITHOUT_BODY) else "{body}" if question.body is None else question.body
+
+
+def _route_with_response(config: Config, name: str) -> str:
+    """The first route whose sender, step or `response` takes the response of this target."""
+    for route in config.routes.values():
+        replies = (route.call_reply, *(source.reply for source in route.sources))
+        steps = steps_before_delivery(route, config.targets)
+        if (
+            any(reply.kind == "from" and reply.target == name for reply in replies)
+            or any(to.target == name and to.response is not None for to in route.recipients)
+            or any(name in step.callees and step.effect.responses == "needed" for step in steps)
+        ):
+            return route.name
+    return ""

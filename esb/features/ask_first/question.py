@@ -1,0 +1,212 @@
+"""Asks whether deliveries with an unknown outcome have arrived.
+
+A delivery passes its lane up to three times. Its note in the store says how far it is, so that each step holds after a
+crash, on any node, and keeps its place in the order:
+
+    possibly sent --waits--> WAITS_TO_ASK --is asked about--> delivered, parked, or MAY_REPEAT --is sent--> no note
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.config.policies.retry import Dead, Failure, History, Park, classify, decide
+from esb.engine.delivery.delivery_builder import NeedsAttention
+from esb.engine.delivery.hidden_values import with_deliveries
+from esb.engine.delivery.lane import FAULTS, Lane
+from esb.engine.delivery.lane_context import LaneContext
+from esb.engine.delivery.sent_record import SentRecorder
+from esb.engine.routing.compiled_route import fill_template, question_body
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.outbox.rows import RELEASED_NOTE
+from esb.engine.store.records import (
+    FIRST_REQUEST_NR,
+    MAY_REPEAT,
+    QUESTION_CLASS,
+    QUESTION_WAIT_CODE,
+    WAITS_TO_ASK,
+    AttemptRecord,
+    Settlement,
+    StoredDelivery,
+)
+from esb.features.ask_first.verdict import AnswerRules, Verdict
+from esb.message.delivery_marks import planned_values
+from esb.message.masking import Mask
+from esb.plugin.targets import Receipt, Reply
+
+NOT_ARRIVED, STILL_UNKNOWN, NOT_ANSWERED = "D561", "D562", "D563"
+MAX_TEXT_CHARS: Final = 500
+_NO_VALUE: Final = "the message was planned without a value that the question needs"
+
+
+class TargetQuestion:
+    """The question of one lane. `lanes` are all lanes of the bus: the one that answers has its own address, login,
+    rate limit and pause."""
+
+    def __init__(self, lane: Lane, lanes: Mapping[str, Lane], services: BusServices, context: LaneContext) -> None:
+        spec = lane.spec.ask_first
+        assert spec is not None
+        self._lane = lane
+        self._lanes = lanes
+        self._context = context
+        self._asked = spec.target
+        self._wait = lane.spec.question_wait
+        self._rules = AnswerRules(spec, services)
+        body = question_body(lane.spec, services.environment)
+        self._body = None if body is None else services.environment.compile_template(body)
+
+    def applies_to(self, row: StoredDelivery) -> bool:
+        """Whether the target may have the delivery. The lane drops one that was erased."""
+        store = self._context.store
+        if row.row > 0:
+            row.doubt_if_before(store.start.unsure_until, self._wait, self._context.clock.now())
+        is_doubtful = (row.maybe_sent or row.maybe_received) and row.question != MAY_REPEAT
+        return is_doubtful and row.row not in store.erased_deliveries
+
+    async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> Callable[[], None]:
+        """Asks about those that have waited, or that an operator has released. After a question without an answer the
+        rest of a batch waits too."""
+        steps: list[Callable[[], None]] = []
+        is_down = False
+        for row in rows:
+            if row.question != WAITS_TO_ASK and not row.is_released:
+                steps.append(partial(self._begin_wait, row))
+                continue
+            started = self._context.clock.now()
+            verdict = Verdict("later", "gives no answer now") if is_down else await self._ask_about(row, task)
+            is_down = verdict.kind == "later"
+            steps.append(partial(self._record, row, verdict, started))
+        return partial(_run_all, steps)
+
+    async def _ask_about(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Verdict:
+        """The verdict, without secrets and hidden values in its text."""
+        request = self._request(row)
+        if request is None:
+            return Verdict("unknown", f"was not asked: {_NO_VALUE}")
+        verdict = await self._send(request, task)
+        if verdict.kind == "arrived" and (row.round or row.made == "replay"):
+            verdict = Verdict("unknown", "has found it, but cannot tell this replay from the first delivery")
+        recorder = SentRecorder()
+        recorder.prepare(request.exchange, self._context.mask.secret_values())
+        text = (await self._mask_for(row)).text(recorder.without_secrets(verdict.text))
+        return replace(verdict, text=text[:MAX_TEXT_CHARS])
+
+    async def _mask_for(self, row: StoredDelivery) -> Mask:
+        hidden = self._context.hidden_values
+        mask = hidden.mask()
+        return with_deliveries(self._context.mask if mask is None else await hidden.read(mask, [row]), [row])
+
+    def _request(self, row: StoredDelivery) -> StoredDelivery | None:
+        """The question as a request of the message; None without its values. Each has an id of its own, because a
+        target that recognises ids would repeat its earlier answer."""
+        request = replace(
+            row, target=self._asked, nr=FIRST_REQUEST_NR + int(self._context.clock.now() * 1000), round=0, attempts=0,
+            maybe_sent=False, maybe_received=False, values=planned_values(row.values), exchange=None,
+        )  # fmt: skip
+        if self._body is None:
+            return request
+        try:
+            body = fill_template(self._body, None, row.values).encode()
+        except KeyError:
+            return None
+        return replace(request, content=body, size=len(body), media="application/json", head=0, body_file=None)
+
+    async def _send(self, request: StoredDelivery, task: asyncio.Task[Any]) -> Verdict:
+        lane = self._lanes.get(self._asked)
+        if lane is not None:
+            await lane.connection.was_opened.wait()
+        if lane is None or not lane.admits_for_group():
+            return Verdict("later", "is down, paused or off")
+        try:
+            receipt = await lane.send_for_group(request, task)
+        except NeedsAttention:
+            return Verdict("unknown", f"was not asked: {_NO_VALUE}")
+        except asyncio.CancelledError:
+            if task.cancelling():
+                raise
+            return Verdict("later", "was cancelled by its own library")
+        except FAULTS as error:
+            return self._judge_failure(lane, request, classify(error))
+        lane.flow.record_success()
+        if receipt is not None and receipt.reply is not None:
+            return self._rules.judge(receipt.reply)
+        if request.exchange is not None and request.exchange.status is not None:
+            return Verdict("later", "answered only in part")
+        return Verdict("unknown", "took the question, but gave no response")
+
+    def _judge_failure(self, lane: Lane, request: StoredDelivery, failure: Failure) -> Verdict:
+        """An outage and a refused login count against the asked target, as for a delivery of its own."""
+        exchange = request.exchange
+        if failure.kind == "permanent" and exchange is not None and (exchange.status or 0) >= 400:
+            lane.flow.record_success()
+            answer = Reply(status=exchange.status or 0, body=exchange.answer or b"", media_type="")
+            return self._rules.judge(answer, is_refusal=True)
+        text = f"failed with {failure.code}: {failure.text}"
+        if failure.kind in ("permanent", "fault"):
+            return Verdict("unknown", text)
+        policy = lane.settings.policy
+        lane.flow.record_failure(failure, policy)
+        if failure.kind == "auth" and policy.auth.pause == "target":
+            lane.flow.record_refused_login(request.id, float(policy.auth.probe), f"{failure.code} at a question")
+        return Verdict("later", text)
+
+    def _begin_wait(self, row: StoredDelivery) -> None:
+        text = f"it may have arrived; {self._asked} is asked after {self._wait}"
+        entry = self._entry(row, QUESTION_WAIT_CODE, text, self._context.clock.now())
+        self._put_back(row, WAITS_TO_ASK, self._wait, entry)
+
+    def _record(self, row: StoredDelivery, verdict: Verdict, started: float) -> None:
+        """Gives the delivery the outcome that follows from the verdict."""
+        outcomes, now, finding = self._lane.outcomes, self._context.clock.now(), f"{self._asked} {verdict.text}"
+        policy = self._lane.settings.policy_of(row)
+        age = 0.0 if self._lane.settings.expiry_suspended else outcomes.policy.age(row.since or row.accepted_at, now)
+        if verdict.kind == "arrived":
+            outcomes.answered([row], [Receipt(note=f"it has arrived: {finding}", reply=verdict.reply)], started)
+        elif verdict.kind == "not arrived":
+            text = f"it has not arrived: {finding}"
+            entry = self._entry(row, NOT_ARRIVED, text, started)
+            decision = decide(policy, Failure("transient", NOT_ARRIVED, text), History(row.id, row.attempts, age), now)
+            if row.attempts and isinstance(decision, Dead):
+                outcomes.end(row, decision, entry)
+            else:
+                self._put_back(row, MAY_REPEAT, 0.0, entry, maybe_sent=False)
+        elif verdict.kind == "later" and age <= policy.transient.max_age + self._wait:
+            wait = min(max(float(policy.transient.first), age - self._wait), float(policy.transient.cap))
+            entry = self._entry(row, NOT_ANSWERED, f"{finding}; it is asked again", started)
+            if row.is_released:  # a receipt that says "possibly sent" would end the release
+                self._put_back(row, RELEASED_NOTE, wait, entry, maybe_sent=False)
+            else:
+                self._put_back(row, WAITS_TO_ASK, wait, entry)
+        elif row.is_released:
+            entry = self._entry(row, STILL_UNKNOWN, f"{finding}; it is sent, because it was released", started)
+            self._put_back(row, MAY_REPEAT, 0.0, entry)
+        else:
+            outcomes.end(row, Park(f"outcome unknown: {finding}"), self._entry(row, STILL_UNKNOWN, finding, started))
+
+    def _put_back(
+        self, row: StoredDelivery, note: str, wait_s: float, entry: AttemptRecord, *, maybe_sent: bool = True
+    ) -> None:
+        """The delivery leaves its batch, which would make it due together with the others."""
+        outcome = Settlement(
+            delivery=row, state="due", due=self._context.clock.now() + wait_s, note=note, reason=entry.code,
+            attempt=entry, counts=False, maybe_sent=maybe_sent, leaves_batch=True,
+        )  # fmt: skip
+        self._lane.outcomes.settle(outcome)
+
+    def _entry(self, row: StoredDelivery, code: str, text: str, started: float) -> AttemptRecord:
+        """A line of the journey. The answer itself is not stored: it may be about other messages too."""
+        now = self._context.clock.now()
+        return AttemptRecord(
+            n=1, at=now, kind=QUESTION_CLASS, code=code, place=f"target.{row.target}", params={"text": text},
+            ms=(now - started) * 1000,
+        )  # fmt: skip
+
+
+def _run_all(steps: Sequence[Callable[[], None]]) -> None:
+    for step in steps:
+        step()

@@ -1,0 +1,80 @@
+"""Decides from the answer to a question whether a delivery has arrived. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+from esb.config.model import AskFirst
+from esb.engine.routing.component_services import BusServices
+from esb.errors import EsbError, ExpressionError
+from esb.message.diff import answer_reader
+from esb.plugin.context import Program
+from esb.plugin.targets import Reply
+
+_READS_STATUS: Final = re.compile(r"(?<![\w.'\"])status\b")
+_BEGIN_OF_XML: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*<")
+
+
+class Verdict(Struct, frozen=True):
+    """`text` has the reason. `reply` replaces the lost response. "later": the question has got no answer."""
+
+    kind: Literal["arrived", "not arrived", "unknown", "later"]
+    text: str
+    reply: Reply | None = None
+
+
+class AnswerRules:
+    """The conditions of one `ask_first`. A verdict needs exactly one of them to be true."""
+
+    def __init__(self, spec: AskFirst, services: BusServices) -> None:
+        self._conditions = {
+            "arrived": services.expression(spec.arrived),
+            "not_arrived": services.expression(spec.not_arrived),
+        }
+        self._response = None if spec.response is None else services.expression(spec.response)
+        self._read = answer_reader(services.codec)
+        self._json = services.codec("json", {})
+
+    def judge(self, answer: Reply, *, is_refusal: bool = False) -> Verdict:
+        """A refusal, such as 404, counts only for a condition that reads `status`: the page of an error lacks the
+        same fields as an empty result."""
+        variables, answered = self._variables(answer), f"answered {answer.status}"
+        faults = {name: _fault(program, variables, is_refusal) for name, program in self._conditions.items()}
+        if all(faults.values()):
+            reasons = ", and ".join(f"`{name}` {fault}" for name, fault in faults.items())
+            return Verdict("unknown", f"{answered}: {reasons}")
+        if not any(faults.values()):
+            return Verdict("unknown", f"{answered}: both `arrived` and `not_arrived` are true")
+        return Verdict("not arrived", answered) if faults["arrived"] else self._arrived(variables, answered)
+
+    def _variables(self, answer: Reply) -> Mapping[str, Any]:
+        """`reply` is a tree, or else a text. An empty body gives none, so that no condition on it is true."""
+        if not answer.body.strip():
+            return {"status": answer.status}
+        media = answer.media_type or ("application/xml" if _BEGIN_OF_XML.match(answer.body) else "")
+        tree = self._read(answer.body, media)
+        if tree is None and answer.body.strip() != b"null":
+            tree = answer.body.decode("utf-8", "replace").strip()
+        return {"status": answer.status, "reply": tree}
+
+    def _arrived(self, variables: Mapping[str, Any], answered: str) -> Verdict:
+        if self._response is None:
+            return Verdict("arrived", answered)
+        try:
+            return Verdict("arrived", answered, Reply(body=self._json.encode(self._response.evaluate(variables))))
+        except EsbError as error:
+            return Verdict("arrived", f"{answered}; `response` cannot be computed: {error}")
+
+
+def _fault(condition: Program, variables: Mapping[str, Any], is_refusal: bool) -> str:
+    """The reason why a condition does not hold; "" when it does."""
+    if is_refusal and not _READS_STATUS.search(condition.text):
+        return "does not read the status"
+    try:
+        return "" if condition.evaluate(variables) is True else "is false"
+    except ExpressionError as error:
+        return f"cannot be decided: {error}" if "reply" in variables else "needs a reply, which is empty"
