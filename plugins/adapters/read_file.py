@@ -131,7 +131,7 @@ def _check(options: ReadFileOptions) -> None:
         try:
             file_names.check_pattern(options.newest)
         except ValueError as error:
-            raise OptionError("newest", str(error).rpartition("; ")[0], 'write for example "*.csv"') from None
+            raise OptionError("newest", "this pattern can match no file", 'write for example "*.csv"') from error
 
 
 def _open(options: ReadFileOptions, context: Context) -> AbstractAsyncContextManager[FileReader]:

@@ -418,7 +418,7 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         given["signed_by"] = known["signed_by"]["example"]
     if name == "pgp_encrypt" and key == "passphrase":
         given["sign"] = known["sign"]["example"]
-    if name in ("kafka", "mqtt", "smb"):
+    if name in ("kafka", "ldap", "mqtt", "smb"):
         given |= {word: known[word]["example"] for word in ("user", "password")}
     if name == "mqtt" and kind == "target":
         given["topic"] = known["topic"]["example"]
@@ -430,6 +430,10 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         is_topic = key in ("topic", "subscription", "client_id")
         beside = ["user", "topic" if is_topic else "queue", "subscription" if is_topic else "reply_to"]
         given |= {word: known[word]["example"] for word in beside if word in known}
+    if name == "ldap" and key == "binary":
+        given["attributes"] = example
+    if name == "read_file" and key != "newest":
+        given["name"] = known["name"]["example"]
     if name == "timer":
         given["cron"] = known["cron"]["example"]
     if key in ("shares", "compare"):

@@ -31,6 +31,7 @@ WITHOUT = {
     "M960": "needs a queue; tests/plugins/adapters/aws/test_eventbridge.py has one",
     "M590": "needs a queue; tests/plugins/adapters/aws/test_sqs.py has one",
     "M591": "needs a bucket; tests/plugins/adapters/aws/test_s3.py has one",
+    "W511": "depends on the files of the machine; tests/config/lint/test_named_files.py has some",
     "W590": "needs the extra aws; tests/plugins/adapters/aws/test_s3.py has one",
     "W591": "needs the extra mail; tests/plugins/adapters/mail/test_smtp_target.py has one",
     "E922": "needs a schema file; tests/plugins/formats/protobuf/test_codec_protobuf.py has some",

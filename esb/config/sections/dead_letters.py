@@ -25,6 +25,7 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
     if not isinstance(targets, Mapping) or not isinstance(routes, Mapping):
         return merged
     added: dict[str, Any] = {}
+    default_owner = defaults.get("owner") if isinstance(defaults := merged.get("defaults"), Mapping) else None
     for name, target in targets.items():
         route = route_of_dead_letters(name, target)
         if route is None or requested_route(target[KEY]) is not None:
@@ -34,8 +35,9 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
             message = f'target "{name}": its dead letters need the name of route "{route}"'
             diagnostics.add(place, "E501", message, f'rename that route, or write {KEY} = "{ROUTE_PREFIX}{route}"')
             continue
-        owner = {"owner": target["owner"]} if "owner" in target else {}
-        added[route] = {"from": {"route": True}, "to": target[KEY], "about": f"Copies dead letters of {name}", **owner}
+        owner = target.get("owner") or default_owner or f"the owner of target {name}"
+        about = f"Copies the dead letters of {name}"
+        added[route] = {"from": {"route": True}, "to": target[KEY], "about": about, "owner": owner}
         for made in (("route", route), ("route", route, "to")):
             diagnostics.source_map.add(made, *diagnostics.source_map.require_location(place))
     return {**merged, "route": {**routes, **added}} if added else merged

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator
 from typing import Any, Final, get_args
@@ -41,15 +42,14 @@ def _options_of_type(trial: Trial, kind: type) -> Iterator[str]:
             yield trial.component.name if item.name == trial.component.main else item.encode_name
 
 
-def _is_refused(trial: Trial, key: str, value: Any) -> bool:
-    """Whether `esb check` reports this value of an option."""
+def _count_problems(trial: Trial, options: dict[str, Any]) -> float:
+    """The problems that `esb check` finds with the files of these options; infinite when it refuses them."""
     try:
-        config = Example(trial.component).change({key: value}).load(trial.new_folder(), trial.registry)
+        config = Example(trial.component).change(options).load(trial.new_folder(), trial.registry)
     except ConfigError:
-        return True
+        return math.inf
     services = BusServices(config, trial.registry, SystemClock())
-    problems = [*find_missing_files(config), *check_component_files(config, services.context)]
-    return any(MISSING_FILE in problem.message for problem in problems)
+    return len(find_missing_files(config)) + len(check_component_files(config, services.context))
 
 
 def _try_missing_files(trial: Trial) -> list[str]:
@@ -57,8 +57,13 @@ def _try_missing_files(trial: Trial) -> list[str]:
     tried |= {key: {"ca": MISSING_FILE} for key in _options_of_type(trial, Tls)}
     if not tried:
         raise NotTried("no option names a file")
+    given = Example(trial.component).options
     for key, value in tried.items():
-        if not _is_refused(trial, key, value):
+        if (
+            _count_problems(trial, {key: value})
+            <= _count_problems(trial, {key: None} if key in given else {})
+            < math.inf
+        ):
             raise Violation(f"the check is silent about {key}; write reach=lambda options: Reach(reads=[...])")
     return list(tried)
 
