@@ -11,7 +11,7 @@ ON_DEMAND: Final = {
     "adapters.counter": "target counter",
     "adapters.file": "source file, target file",
     "adapters.http": "source http, source poll, target http",
-    "adapters.kafka": "source kafka, target kafka, step read_key, step write_key",
+    "adapters.kafka": "step read_key, step write_key, source kafka, target kafka",
     "adapters.ldap": "target ldap",
     "adapters.mail": "source imap, source smtp, target smtp",
     "adapters.memory": "source memory, target memory",

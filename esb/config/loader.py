@@ -41,6 +41,7 @@ from esb.config.sections.logins import read_auth, read_secrets
 from esb.config.sections.lookups import check_lookup_secrets, read_lookup
 from esb.config.sections.maps import read_map
 from esb.config.sections.parse_context import DefinedNames, ParseContext
+from esb.config.sections.relayed_keys import with_relayed_keys
 from esb.config.sections.routes import read_route
 from esb.config.sections.table_uses import check_table_rights
 from esb.config.sections.targets import read_target
@@ -243,6 +244,7 @@ class ConfigBuilder:
             source_map=self._diagnostics.source_map,
         )
         config = replace(config, var=with_bus_times(config.var, config))
+        config = with_relayed_keys(config, self._diagnostics)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

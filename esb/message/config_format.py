@@ -228,6 +228,31 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "sent to `orders.` and `/order-`",
         "refused, as in both formats for `/orders/{body.id}`",
     ),
+    # -- brokers
+    "relayed_keys": Difference(
+        "Brokers",
+        "from `kafka`, `stomp` or a FIFO queue of `sqs` to one of these, without `key` or `group`",
+        "no key and no order, with a warning",
+        "the key of the source, and its order",
+    ),
+    "relayed_packing": Difference(
+        "Brokers",
+        "a body that is still packed, with the content encoding `gzip` or `zstd`, to a broker",
+        "sent without its encoding",
+        "sent with it",
+    ),
+    "passed_names": Difference(
+        "Brokers",
+        "`pass_headers` of `kafka`, for a header `Tenant` and a correlation id from another broker",
+        "`tenant`",
+        "`Tenant` and `correlation-id`",
+    ),
+    "jms_names": Difference(
+        "Brokers",
+        "esb's own headers at a `stomp` target",
+        "`esb-delivery-id`, `esb-hops`",
+        "`esb_delivery_id`, `esb_hops`",
+    ),
     # -- defaults
     "packed_request": Difference(
         "Defaults",

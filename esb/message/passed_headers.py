@@ -6,10 +6,10 @@ from __future__ import annotations
 import logging
 import re
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from fnmatch import translate
 from functools import lru_cache
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -20,6 +20,10 @@ FORMS_HEADER: Final = "esb-header-forms"
 """A JSON object with the name and the type of each header that had capitals or was no text."""
 KAFKA_NAMES_HEADER: Final = "kafka-header-names"
 """A JSON object with the names that the headers had in their Kafka record."""
+PROPERTY_PREFIX: Final = "esb-property-"
+"""Begins the header that holds a property of the source's protocol, such as a correlation id."""
+PROPERTY: Final = "property"
+"""The native type of such a header."""
 LEFT_OUT: Final = "(left out)"
 """Stands for the name of a header in the record of an attempt. Its value names the headers that were not sent."""
 MAX_LOGGED_NAMES: Final = 200
@@ -40,9 +44,11 @@ class HeaderType(Struct, frozen=True):
 
     kind: HeaderKind
     native: str = ""
-    """The type in the words of the protocol, for a target of the same protocol: `amqp:I`."""
+    """The type in the words of the protocol, for a target of the same protocol: `amqp:I`. It is "property" for a
+    header that stands for a field of the protocol."""
     text: str | None = None
-    """The text of a header that `Incoming.headers` lacks. The message gets it only where headers are passed on."""
+    """The text of a header that `Incoming.headers` lacks, or has only roughly. The message gets it only where headers
+    are passed on."""
 
 
 class PassedHeader(Struct, frozen=True):
@@ -70,6 +76,8 @@ class PassedHeaders(Struct, frozen=True):
 
     headers: Sequence[PassedHeader] = ()
     left_out: Mapping[str, str] = {}
+    properties: Mapping[str, str] = {}
+    """The properties that the target has a field for."""
 
     @property
     def texts(self) -> dict[str, str]:
@@ -82,10 +90,14 @@ class PassedHeaders(Struct, frozen=True):
         return {LEFT_OUT: names} if names else {}
 
 
+_NONE_PASSED: Final = PassedHeaders()
+
+
 class HeaderFilter:
     """Chooses the headers that a target passes on. `patterns` are the value of its option `pass_headers`; a filter
     without any is false. `refusal` returns why the protocol cannot carry a header, or "". With `repeats` a name may
-    occur several times. Without `restores` only the headers of Kafka get their first names back."""
+    occur several times. `properties` are those that the protocol has a field for; others are sent as headers. Without
+    `restores` only the headers of Kafka get their first names back, and no property passes."""
 
     def __init__(
         self,
@@ -94,6 +106,7 @@ class HeaderFilter:
         *,
         refusal: Callable[[PassedHeader], str] = lambda header: "",
         repeats: bool = False,
+        properties: Collection[str] = (),
         restores: bool = True,
     ) -> None:
         self._is_used = bool(patterns)
@@ -101,6 +114,7 @@ class HeaderFilter:
         self._log = log
         self._refusal = refusal
         self._repeats = repeats
+        self._properties = properties
         self._restores = restores
         self._logged: set[str] = set()
 
@@ -110,10 +124,14 @@ class HeaderFilter:
     def select(self, delivery: Delivery, own: Iterable[str] = (), room: int | None = None) -> PassedHeaders:
         """The headers of the message that pass, `room` at most. `own` are the names of the headers that the target
         writes itself, which win. The log names each header that is left out, once."""
+        if not self._is_used:
+            return _NONE_PASSED
         taken = {name.lower() for name in own}
         chosen: list[PassedHeader] = []
         left_out: dict[str, str] = {}
         found = [one for one in _restored(delivery.headers, self._restores) if self._passes(one.name)]
+        properties = {one.name: one.text for one in found if one.native == PROPERTY and one.name in self._properties}
+        found = [one for one in found if one.native != PROPERTY or one.name not in properties]
         last = {} if self._repeats else {header.name: header for header in found}
         for header in found:
             if header.name.lower() in taken:
@@ -126,7 +144,7 @@ class HeaderFilter:
             if name not in self._logged and len(self._logged) < MAX_LOGGED_NAMES:
                 self._logged.add(name)
                 self._log.warning('D550 the header "%.200s" is left out: %s', name, reason)
-        return PassedHeaders(chosen, left_out)
+        return PassedHeaders(chosen, left_out, properties)
 
     def _reason(self, header: PassedHeader, last: Mapping[str, PassedHeader], *, is_full: bool) -> str:
         if header.kind == "lost":
@@ -141,19 +159,20 @@ _decode_forms = msgspec.json.Decoder(dict[str, _Form]).decode
 _decode_names = msgspec.json.Decoder(dict[str, str]).decode
 
 
-def header_forms(headers: Mapping[str, str], types: Mapping[str, HeaderType]) -> dict[str, str]:
+def header_forms(
+    headers: Mapping[str, str], types: Mapping[str, HeaderType], properties: Mapping[str, Any] = {}
+) -> dict[str, str]:
     """The headers that a message gets beside those of its source, so that a target can restore names and types."""
-    more: dict[str, str] = {}
+    more = {name: text for name, text in headers.items() if name.startswith(PROPERTY_PREFIX)}  # an event of a topic
+    more |= {PROPERTY_PREFIX + name: str(value) for name, value in properties.items() if value}
     forms: dict[str, _Form] = {name.lower(): (name, "text", "") for name in headers if name != name.lower()}
     for name, type_ in types.items():
         lowered = name.lower()
         forms[lowered] = (name, type_.kind, type_.native)
         if type_.text is not None and not lowered.startswith("esb-"):
             more[lowered] = type_.text
-    if forms:
-        more[FORMS_HEADER] = _encode(forms)
-    elif FORMS_HEADER in headers:  # an event of a topic
-        more[FORMS_HEADER] = headers[FORMS_HEADER]
+    if forms or more or FORMS_HEADER in headers:
+        more[FORMS_HEADER] = _encode({**_forms_of(headers.get(FORMS_HEADER, "{}")), **forms})
     return more
 
 
@@ -198,11 +217,16 @@ def _kafka_names_of(text: str) -> Mapping[str, str]:
 
 def _restored(headers: Mapping[str, str], restores: bool) -> list[PassedHeader]:
     """The headers with their first names and types. A value that no longer fits its type is a text."""
-    forms = _forms_of(headers[FORMS_HEADER]) if restores and FORMS_HEADER in headers else {}
+    has_forms = restores and FORMS_HEADER in headers
+    forms = _forms_of(headers[FORMS_HEADER]) if has_forms else {}
     names = _kafka_names_of(headers[KAFKA_NAMES_HEADER]) if KAFKA_NAMES_HEADER in headers else {}
-    if not forms and not names:
+    if not has_forms and not names:
         return [PassedHeader(name, text) for name, text in headers.items()]
-    found = []
+    found = [
+        PassedHeader(name.removeprefix(PROPERTY_PREFIX), text, "text", PROPERTY)
+        for name, text in headers.items()
+        if has_forms and name.startswith(PROPERTY_PREFIX)
+    ]
     for name, text in headers.items():
         first, kind, native = forms.get(name, (name, "text", ""))
         first = names.get(name, name) if first == name else first

@@ -179,6 +179,9 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     """The fields of `source` that a source gives with these options (`Incoming.about`), or that a step or the read of a
     codec adds. `path.plant` names a field within a field, `*` any field. `esb check` warns of other names; without
     this it accepts all. The bus adds those of `Caller.about`."""
+    key: Callable[[O], str | None] | None = None
+    """Sources and steps: the expression for the key that a message has at its broker. It must give "" for a message
+    without a key, also for one of another source."""
 
 
 class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
@@ -240,6 +243,9 @@ class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
     order_by: Callable[[O], str | None] | None = None
     """The default of the target's `order_by` with these options: the text of one of its templates. A message for which
     that is empty has no order."""
+    key_option: Callable[[O], str | None] | None = None
+    """The option, of the type `Template | None`, for the key of a message at the broker. In format 2 its default, and
+    that of `order_by`, is the `key` of the sources that reach the target."""
     responds: Callable[[O], Literal["no", "yes", "once"]] | None = None
     """Whether the target gives a response with these options; unknown without it. "once": a request changes something,
     so a released message keeps its response, and the id of the request stays the same."""

@@ -246,6 +246,18 @@ class ChoiceTemplate(Template):
     __slots__ = ()
 
 
+class NumberTemplate(Template):
+    """A whole number, or a template that gives one."""
+
+    __slots__ = ()
+
+
+class DurationTemplate(Template):
+    """A duration, or a template that gives one."""
+
+    __slots__ = ()
+
+
 AS_KEY: Final = "key"
 QUOTING: Final[dict[type[Template], str | None]] = {
     Template: None,
@@ -256,6 +268,8 @@ QUOTING: Final[dict[type[Template], str | None]] = {
     TopicTemplate: "topic",
     FilterTemplate: "filter",
     ChoiceTemplate: AS_KEY,
+    NumberTemplate: None,
+    DurationTemplate: None,
 }
 
 
@@ -304,6 +318,12 @@ _REFUSED_ENCODINGS: Final = ("utf-7", "iso2022", "hz", "unicode-escape", "raw-un
 _TEXT_TYPES: Final = (Expression, *QUOTING, Secret, DateFormat)
 
 
+def _whole_number(value: object) -> int:
+    if type(value) is int or (isinstance(value, str) and value.isdecimal()):
+        return int(value)
+    raise ValueError('not a whole number; write for example 5, or a template such as "{body.number}"')
+
+
 def decode_option(kind: type, value: Any) -> Any:
     """msgspec's `dec_hook` for the option types. Raises ValueError with an example of the right spelling."""
     if kind in (Duration, DurationOrOff, Size, Rate, Percent, Encoding):
@@ -312,6 +332,8 @@ def decode_option(kind: type, value: Any) -> Any:
         return QuotedText(json.dumps(value["text"], ensure_ascii=False))
     if kind is Expression and isinstance(value, (date, time)):
         raise ValueError(f'a date or a time is no expression; write {{ text = "{value.isoformat()}" }}')
+    if kind in (NumberTemplate, DurationTemplate) and not (isinstance(value, str) and "{" in value):
+        return kind(Duration.parse(value) if kind is DurationTemplate else _whole_number(value))
     if kind in _TEXT_TYPES:
         if not isinstance(value, str):
             raise ValueError(f"Expected `str`, got `{type(value).__name__}`")

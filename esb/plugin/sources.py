@@ -75,6 +75,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     """Names become lower-case, and names that begin with `esb-` are removed."""
     header_types: Mapping[str, HeaderType] = {}
     """The types of the headers that were no texts, for `pass_headers`."""
+    properties: Mapping[str, str] = {}
+    """The fields of `about` that `pass_headers` passes too, by their name as a header."""
     about: Mapping[str, Any] = {}
     """The values of `source.*` in expressions."""
     once: str | None = None

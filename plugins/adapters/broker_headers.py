@@ -1,19 +1,42 @@
-"""The rules for the headers of a received message that the sources for brokers share."""
+"""The rules for headers that the adapters for brokers share."""
 
 from __future__ import annotations
 
 import hashlib
 import re
+from base64 import b64encode
 from collections.abc import Iterable
 from typing import Final
 
-from esb import ContentType
+from esb import ContentType, Context, Delivery, HeaderType
 
 LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
 """Other protocols cannot carry a header with one of these."""
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 _CHANGING_PREFIXES: Final = ("esb-", "traceparent", "tracestate")
 """Headers that may differ between two attempts to send a message."""
+_PACKED_BEGINNINGS: Final = {"gzip": b"\x1f\x8b", "x-gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd"}
+ENCODING_HEADER: Final = "content-encoding"
+TEXT: Final = HeaderType("text")
+"""Keeps the capitals of a header that a source gives in lower case."""
+PROPERTY: Final = HeaderType("text", "property")
+"""The type of a header that stands for a field of the protocol."""
+
+
+def as_bytes(data: bytes, native: str = "") -> HeaderType:
+    """The type of a header that is no line of text, with its spelling for `pass_headers`."""
+    return HeaderType("bytes", native, f"base64:{b64encode(data).decode()}")
+
+
+def packing_headers(delivery: Delivery, body: bytes, context: Context) -> dict[str, str]:
+    """The content encoding of a body that is still packed as it came. Format 1 only notes that it has none."""
+    if ENCODING_HEADER not in delivery.headers:
+        return {}
+    coding = delivery.headers[ENCODING_HEADER]
+    if (beginning := _PACKED_BEGINNINGS.get(coding.lower())) is None or not body.startswith(beginning):
+        return {}
+    context.config_format.note("relayed_packing", context.name)
+    return {ENCODING_HEADER: coding} if context.config_format.applies("relayed_packing") else {}
 
 
 def valid_media_type(text: str) -> str:

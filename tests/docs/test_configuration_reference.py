@@ -418,7 +418,7 @@ def whole(kind: str, name: str, key: str, example: str) -> dict[str, str]:
         given["signed_by"] = known["signed_by"]["example"]
     if name == "pgp_encrypt" and key == "passphrase":
         given["sign"] = known["sign"]["example"]
-    if name in ("kafka", "ldap", "mqtt", "smb"):
+    if name in ("kafka", "ldap", "mqtt", "smb") and key != "extensions":
         given |= {word: known[word]["example"] for word in ("user", "password")}
     if name == "mqtt" and kind == "target":
         given["topic"] = known["topic"]["example"]

@@ -41,6 +41,8 @@ _DURATION: Final = r"^\s*(\d+(\.\d+)?\s*(ms|s|m|h|d|w)\s*)+$"
 _TYPE_SCHEMAS: Final[Mapping[Any, Schema]] = {
     units.Duration: {"type": "string", "pattern": _DURATION},
     units.DurationOrOff: {"type": "string", "pattern": f"^0$|{_DURATION}"},
+    units.DurationTemplate: {"type": "string", "pattern": f"[{{]|{_DURATION}"},
+    units.NumberTemplate: {"type": ["integer", "string"]},
     units.Size: {"type": "string", "pattern": r"^\s*\d+(\.\d+)?\s*(B|kB|MB|GB|KiB|MiB|GiB)\s*$"},
     units.Rate: {"type": "string", "pattern": r"^\s*\d+(\.\d+)?\s*/\s*(s|m|h|d)\s*$"},
     units.Percent: {"type": "string", "pattern": r"^\s*\d+(\.\d+)?\s*%\s*$"},

@@ -41,6 +41,8 @@ _UNITS: Final = {
     units.Expression: "expression",
     units.Template: "text with `{CEL}`",
     units.ChoiceTemplate: "text with `{CEL}`",
+    units.NumberTemplate: "whole number, or text with `{CEL}`",
+    units.DurationTemplate: "duration with `{CEL}`",
     units.UrlTemplate: "URL with `{CEL}`",
     units.HeaderTemplate: "header with `{CEL}`",
     units.FilterTemplate: "LDAP filter with `{CEL}`",

@@ -318,8 +318,9 @@ class Preparer:
                 headers[lowered] = value
             elif lowered == HOPS_HEADER and value.isdecimal():
                 hops = int(value[:4])
-        if (headers or incoming.header_types) and self._last_planner and self._last_planner.route.passes_headers:
-            headers.update(header_forms(incoming.headers, incoming.header_types))
+        if self._last_planner is not None and self._last_planner.route.passes_headers:
+            properties = {name: incoming.about.get(field) for name, field in incoming.properties.items()}
+            headers.update(header_forms(incoming.headers, incoming.header_types, properties))
         if hops:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:

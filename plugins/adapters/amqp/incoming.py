@@ -11,10 +11,12 @@ from typing import Final, Literal
 
 import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
+from esb_plugins.adapters.amqp.header_fields import type_of
 from esb_plugins.adapters.amqp.properties import Properties
+from esb_plugins.adapters.broker_headers import ENCODING_HEADER, PROPERTY, as_bytes
 from msgspec.structs import replace
 
-from esb import ContentType, Decompressor, Incoming, Problem, one_line
+from esb import ContentType, Decompressor, HeaderType, Incoming, Problem, one_line
 
 MAX_UNPACKED_BYTES: Final = 128 * 1024 * 1024
 """The largest message that RabbitMQ 3 takes by default."""
@@ -32,6 +34,10 @@ log = logging.getLogger("esb.amqp")
 MAX_HEADER_CHARS: Final = 16_384
 """Longer headers are dropped."""
 
+_PROPERTIES: Final = {
+    name.replace("_", "-"): name for name in ("correlation_id", "reply_to", "type", "priority", "expiration")
+}
+_NO_HEADERS: Final[tuple[dict[str, str], dict[str, HeaderType]]] = ({}, {})
 _encode = msgspec.json.Encoder().encode
 _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
@@ -76,9 +82,12 @@ def to_incoming(
     if properties.message_id:
         digest = hashlib.sha256(message.body).digest()
         claim = f"{queue}/{properties.message_id}/{digest.hex()}"
+    headers, types = _headers(queue, properties) if properties.headers or properties.unreadable else _NO_HEADERS
     incoming = Incoming(
         body=message.body,
-        headers=_headers(queue, properties) if properties.headers or properties.unreadable else {},
+        headers=headers,
+        header_types=types,
+        properties=_PROPERTIES,
         about={
             "queue": queue,
             "exchange": message.exchange,
@@ -88,6 +97,8 @@ def to_incoming(
             "correlation_id": properties.correlation_id,
             "reply_to": properties.reply_to,
             "type": properties.type,
+            "priority": properties.priority or 0,
+            "expiration": properties.expiration and f"{properties.expiration}ms",
             "content_type": properties.content_type,
             "content_encoding": properties.content_encoding,
             "timestamp": None if properties.timestamp is None else parse_timestamp(properties.timestamp),
@@ -99,7 +110,17 @@ def to_incoming(
         keep=keep,
         maybe_sent=keep != "all" and (is_repeat or message.redelivered),
     )
-    return _unpacked(incoming, message) if properties.content_encoding and unpacks else incoming
+    if not properties.content_encoding:
+        return incoming
+    return _unpacked(incoming, message) if unpacks else _still_packed(incoming, properties.content_encoding)
+
+
+def _still_packed(incoming: Incoming, content_encoding: str) -> Incoming:
+    """The message with its compression in a header, where a target finds it."""
+    if not (coding := split_encoding(content_encoding)[0]):
+        return incoming
+    headers, types = {**incoming.headers, ENCODING_HEADER: coding}, {**incoming.header_types, ENCODING_HEADER: PROPERTY}
+    return replace(incoming, headers=headers, header_types=types)
 
 
 def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
@@ -128,20 +149,27 @@ def media_type_of(content_type: str, content_encoding: str) -> str:
     return joined if _MEDIA_TYPE.fullmatch(joined) else media
 
 
-def _headers(queue: str, properties: Properties) -> dict[str, str]:
-    """Returns the headers: strings unchanged, other values as JSON. Headers that are too long or contain a line break
-    or NUL are dropped, because other protocols could not carry them."""
+def _headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[str, HeaderType]]:
+    """Returns the headers and their types: strings unchanged, other values as JSON. Headers that are too long or
+    contain a line break or NUL are only there for `pass_headers`, because other protocols could not carry them."""
     headers: dict[str, str] = {}
-    dropped = list(properties.unreadable)
+    types: dict[str, HeaderType] = {}
+    dropped, fields = list(properties.unreadable), properties.fields
     for name, value in properties.headers.items():
         text = value if isinstance(value, str) else _encode(value).decode()
         if len(text) <= MAX_HEADER_CHARS and not _LINE_BREAKS.search(name) and not _LINE_BREAKS.search(text):
             headers[name] = text
-        else:
-            dropped.append(name)
+            if name in fields:
+                types[name] = type_of(fields[name], text, is_header=True)
+            continue
+        dropped.append(name)
+        if not _LINE_BREAKS.search(name):
+            field = fields.get(name)
+            types[name] = as_bytes(text.encode(), "amqp:S") if field is None else type_of(field, text, is_header=False)
     if dropped:
+        types |= {name: HeaderType("lost") for name in dropped if name not in types}
         log.info("queue %s: headers are left behind: %s", queue, one_line(", ".join(dropped)))
-    return headers
+    return headers, types
 
 
 def parse_timestamp(number: int) -> datetime:

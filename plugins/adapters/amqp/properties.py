@@ -21,7 +21,8 @@ _BASIC_CLASS: Final = 60
 
 class Properties(Struct, frozen=True):
     """The properties of a message. Bytes that are not UTF-8 become `\\xNN`, so that different names stay different.
-    `timestamp` is the number as it was sent; `unreadable` has the names of headers that could not be parsed."""
+    `timestamp` is the number as it was sent; `unreadable` has the names of headers that could not be parsed.
+    `fields` has the encoded value of each received header that is no plain text."""
 
     content_type: str = ""
     content_encoding: str = ""
@@ -35,9 +36,10 @@ class Properties(Struct, frozen=True):
     timestamp: int | None = None
     type: str = ""
     unreadable: tuple[str, ...] = ()
+    fields: Mapping[str, bytes] = {}
 
 
-_FIELDS: Final = [(0x8000 >> place, name) for place, name in enumerate(Properties.__struct_fields__[:-1])]
+_FIELDS: Final = [(0x8000 >> place, name) for place, name in enumerate(Properties.__struct_fields__[:-2])]
 """The flag of each property, in the order in which they are encoded."""
 _FLAGS: Final = {name: flag for flag, name in _FIELDS}
 
@@ -50,7 +52,7 @@ class TooLong(ValueError):
 
 
 def encode_content_header(size: int, properties: Properties) -> bytes:
-    """Encodes a content header for a body of this size. All header values must be strings. Raises TooLong."""
+    """Encodes a content header for a body of this size. A header is a string, or an encoded field. Raises TooLong."""
     flags, parts = 0, []
     for (flag, name), value in zip(_FIELDS, astuple(properties), strict=False):
         if not value and value != 0:
@@ -98,9 +100,12 @@ def encode_short_string(name: str, value: str) -> bytes:
     return len(data).to_bytes() + data
 
 
-def _encode_headers(headers: Mapping[str, str]) -> bytes:
+def _encode_headers(headers: Mapping[str, str | bytes]) -> bytes:
     parts = []
     for name, value in headers.items():
+        if isinstance(value, bytes):
+            parts.append(encode_short_string("the header's name", name) + value)
+            continue
         data = value.encode("utf-8", "backslashreplace")
         parts.append(b"".join((encode_short_string("the header's name", name), b"S", _LENGTH.pack(len(data)), data)))
     encoded = b"".join(parts)

@@ -21,14 +21,15 @@ _SIZE_AND_FLAGS: Final = struct.Struct(">4xQH")
 _LENGTH: Final = struct.Struct(">I")
 _LONG: Final = struct.Struct(">Q")
 _DECIMAL: Final = struct.Struct(">Bi")
-_NUMBERS: Final = {
+NUMBERS: Final = {
     ord(kind): struct.Struct(f">{form}") for kind, form in zip("tbBsuIilLfdT", "?bBhHiIqqfdQ", strict=True)
 }
+_TEXT: Final = ord("S")
 _MALFORMED = (struct.error, IndexError, ValueError)
 _NAMES: Final = Properties.__struct_fields__
 _DEFAULTS: Final = list(astuple(Properties()))
-_HEADERS, _MODE, _PRIORITY, _TIMESTAMP, _UNREADABLE = map(
-    _NAMES.index, ("headers", "delivery_mode", "priority", "timestamp", "unreadable")
+_HEADERS, _MODE, _PRIORITY, _TIMESTAMP, _UNREADABLE, _FIELDS = map(
+    _NAMES.index, ("headers", "delivery_mode", "priority", "timestamp", "unreadable", "fields")
 )
 
 
@@ -42,7 +43,7 @@ def parse_content_header(data: bytes) -> tuple[int, Properties]:
             if place == _HEADERS:
                 end = at + 4 + _LENGTH.unpack_from(data, at)[0]
                 if end > at + 4:
-                    values[place], values[_UNREADABLE] = _parse_headers(data, at + 4, end)
+                    values[place], values[_UNREADABLE], values[_FIELDS] = _parse_headers(data, at + 4, end)
             elif place in (_MODE, _PRIORITY):
                 values[place], end = data[at], at + 1
             elif place == _TIMESTAMP:
@@ -68,26 +69,30 @@ def parse_short_string(data: bytes, at: int) -> tuple[str, int]:
     return data[at + 1 : end].decode("utf-8", "backslashreplace"), end
 
 
-def _parse_headers(data: bytes, at: int, end: int) -> tuple[dict[str, Any], tuple[str, ...]]:
-    """Returns the headers that can be parsed, and the names of the others."""
+def _parse_headers(data: bytes, at: int, end: int) -> tuple[dict[str, Any], tuple[str, ...], dict[str, bytes]]:
+    """Returns the headers that can be parsed, the names of the others, and `Properties.fields`."""
     headers: dict[str, Any] = {}
     unreadable: list[str] = []
+    fields: dict[str, bytes] = {}
     while at < end:
         name, at = parse_short_string(data, at)
         try:
-            headers[name], at = _parse_value(data, at, 1)
+            value, behind = _parse_value(data, at, 1)
+            if data[at] != _TEXT or ("\\" in value and value.encode() != data[at + 5 : behind]):
+                fields[name] = data[at:behind]
+            headers[name], at = value, behind
         except _MALFORMED:
             unreadable.append(name)
             if data[at : at + 1] not in (b"F", b"A"):
                 break  # the size of the value is unknown, so the next header cannot be located
             at += 5 + _LENGTH.unpack_from(data, at + 1)[0]
-    return headers, tuple(unreadable)
+    return headers, tuple(unreadable), fields
 
 
 def _parse_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
     """Returns a value of an AMQP field table or list, and the offset behind it. Raises one of _MALFORMED."""
     kind, at = data[at], at + 1
-    number = _NUMBERS.get(kind)
+    number = NUMBERS.get(kind)
     if number is not None:
         return number.unpack_from(data, at)[0], at + number.size
     if kind == ord("V"):

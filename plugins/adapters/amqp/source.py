@@ -327,7 +327,7 @@ async def _open(options: AmqpSource, context: Context) -> AsyncIterator[Consumer
 
 _SOURCE_FIELDS = (
     "queue", "exchange", "routing_key", "redelivered", "message_id", "correlation_id", "reply_to", "type",
-    "content_type", "content_encoding", "timestamp",
+    "priority", "expiration", "content_type", "content_encoding", "timestamp",
 )  # fmt: skip
 
 

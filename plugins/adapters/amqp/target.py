@@ -23,11 +23,14 @@ from esb_plugins.adapters.amqp.connection import (
     open_client,
     translate_setup_errors,
 )
+from esb_plugins.adapters.amqp.header_fields import encode_field, refusal
 from esb_plugins.adapters.amqp.methods import DeclareExchange
 from esb_plugins.adapters.amqp.peers import target_peer
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooLong, encode_short_string
+from esb_plugins.adapters.broker_headers import ENCODING_HEADER, packing_headers
 from esb_plugins.cloudevents.bindings import AMQP, KNATIVE, to_binary
 from msgspec import Struct
+from msgspec.structs import replace
 from pamqp import commands
 
 from esb import (
@@ -36,9 +39,12 @@ from esb import (
     Delivery,
     DeliveryError,
     Duration,
+    DurationTemplate,
+    HeaderFilter,
     HeaderTemplate,
     Location,
     MaybeSent,
+    NumberTemplate,
     OptionError,
     Reach,
     Receipt,
@@ -48,12 +54,14 @@ from esb import (
     Secret,
     Template,
     Unavailable,
+    quoted,
 )
 
 MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 MESSAGE_ERROR_CODES: Final = (403, 404, 406)
 """Reply codes with which a broker closes the channel because of a single message."""
+_PROPERTIES: Final = ("correlation-id", "reply-to", "type", "priority", "expiration", ENCODING_HEADER)
 _NO_ATTRIBUTES: Final[Mapping[str, str]] = {}
 
 
@@ -65,14 +73,15 @@ class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     routing_key: Template
     exchange: str = ""
     headers: dict[str, HeaderTemplate] = {}
+    pass_headers: list[str] = []
     user: str = "guest"
     password: Secret | None = None
     persistent: bool = True
-    priority: int | None = None
-    expiration: Duration | None = None
+    priority: NumberTemplate | None = None
+    expiration: DurationTemplate | None = None
     correlation_id: Template | None = None
-    reply_to: str | None = None
-    type: str | None = None
+    reply_to: Template | None = None
+    type: Template | None = None
     ca: str | None = None
     cert: str | None = None
     key: str | None = None
@@ -105,6 +114,9 @@ class AmqpPublisher:
         self._retry_connection = SharedConnection(self._open_client)
         self._retry_lock = asyncio.Lock()
         self._last_envelope: Envelope | None = None
+        self._passing = HeaderFilter(
+            options.pass_headers, context.logger("amqp"), refusal=refusal, properties=_PROPERTIES
+        )
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the broker has confirmed the message. Raises Unavailable, Unauthorized, Rejected or
@@ -175,15 +187,17 @@ class AmqpPublisher:
         if mode := self._options.cloudevents:
             delivery, attributes = to_binary(delivery, body, KNATIVE if mode == "knative" else AMQP)
             body = delivery.content or b""
+        packing = ENCODING_HEADER in delivery.headers and packing_headers(delivery, body, self._context)
         made_of = (
             delivery.values, delivery.hops, delivery.probe, delivery.trace_headers, delivery.media_type,
-            delivery.replayed, self._context.id_header and delivery.id, attributes,
+            delivery.replayed, self._context.id_header and delivery.id, attributes, packing,
+            self._options.pass_headers and delivery.headers,
         )  # fmt: skip
         try:
             if envelope is not None and envelope.made_of == made_of:
                 exchange.address, exchange.headers = envelope.address, envelope.shown_headers
             else:
-                envelope = self._last_envelope = self._make_envelope(delivery, attributes, made_of)
+                envelope = self._last_envelope = self._make_envelope(delivery, attributes, packing or {}, made_of)
             header = envelope.header.encode(len(body), delivery.id, int(delivery.created))
         except TooLong as error:
             raise Rejected(str(error), code="D486") from error
@@ -193,15 +207,18 @@ class AmqpPublisher:
         return envelope, (envelope.method, header, body, delivery.id)
 
     def _make_envelope(
-        self, delivery: Delivery, attributes: Mapping[str, str], made_of: tuple[object, ...]
+        self, delivery: Delivery, attributes: Mapping[str, str], packing: Mapping[str, str], made_of: tuple[object, ...]
     ) -> Envelope:
         exchange = delivery.exchange
         key = delivery.values.get("routing_key", self._options.routing_key)
-        properties = self._properties(delivery, attributes)
+        own = self._own_headers(delivery, attributes)
+        passed = self._passing.select(delivery, [*own, *packing, "content-type"])
+        headers = {header.name: encode_field(header) for header in passed.headers} | own
+        properties = replace(self._properties(delivery, {**passed.properties, **packing}), headers=headers)
         named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
         exchange.request(
             f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"',
-            {**{name: text for name, text in named.items() if text}, **properties.headers},
+            {**{name: text for name, text in named.items() if text}, **passed.texts, **own, **passed.remark},
         )
         where = f'exchange "{self._options.exchange}" with routing key "{key}"'
         header = HeaderPattern(properties)
@@ -209,7 +226,7 @@ class AmqpPublisher:
         receipt = Receipt(note=f"confirmed by {where}")
         return Envelope(made_of, header, method, exchange.address, exchange.headers, where, receipt)
 
-    def _properties(self, delivery: Delivery, attributes: Mapping[str, str]) -> Properties:
+    def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
         options, values = self._options, delivery.values
         headers = {name: values.get(f"headers.{name}", text) for name, text in options.headers.items()}
         headers.update(attributes)
@@ -222,15 +239,28 @@ class AmqpPublisher:
             headers["esb-probe"] = delivery.probe
         if self._context.id_header:
             headers[self._context.id_header] = delivery.id
+        return headers
+
+    def _properties(self, delivery: Delivery, passed: Mapping[str, str]) -> Properties:
+        """An option wins over a passed property. Raises Rejected."""
+
+        def value(name: str) -> str:
+            option: str | None = getattr(self._options, name)
+            return passed.get(name.replace("_", "-"), "") if option is None else delivery.values.get(name, option)
+
+        try:
+            priority, expiration = _priority(value("priority")), _expiration(value("expiration"))
+        except OptionError as error:
+            raise Rejected(f"{error.option} {error.problems[0].message}", code="D486") from error
         return Properties(
             content_type=delivery.media_type,
-            headers=headers,
-            delivery_mode=2 if options.persistent else 1,
-            priority=options.priority,
-            correlation_id=values.get("correlation_id", options.correlation_id or ""),
-            reply_to=options.reply_to or "",
-            expiration="" if options.expiration is None else str(int(options.expiration * 1000)),
-            type=options.type or "",
+            content_encoding=passed.get(ENCODING_HEADER, ""),
+            delivery_mode=2 if self._options.persistent else 1,
+            priority=priority,
+            correlation_id=value("correlation_id"),
+            reply_to=value("reply_to"),
+            expiration=expiration,
+            type=value("type"),
         )
 
     @asynccontextmanager
@@ -267,14 +297,33 @@ def _publish_error(error: BaseException, where: str) -> DeliveryError:
     return MaybeSent(f"{where}: {error}, before the confirm", code="D484")
 
 
+def _priority(text: str) -> int | None:
+    """None for an empty text. Raises OptionError."""
+    if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
+        raise OptionError("priority", f"is {quoted(text)}", "it is 0 to 255", code="E242")
+    return int(text) if text else None
+
+
+def _expiration(text: str) -> str:
+    """The milliseconds of a duration; "" for an empty text. Raises OptionError."""
+    try:
+        seconds = Duration.parse(text or "0s")
+    except ValueError:
+        raise OptionError("expiration", f'is {quoted(text)}, and no duration such as "30s"', code="E242") from None
+    if seconds > MAX_EXPIRATION_S:
+        raise OptionError("expiration", f"is {seconds}", "a broker takes 3650 days at most", code="E242")
+    return text and str(round(seconds * 1000))
+
+
 def check_options(options: AmqpTarget) -> None:
     """Raises OptionError for invalid options, without connecting."""
     check_address(options)
-    if options.priority is not None and not 0 <= options.priority <= 255:
-        raise OptionError("priority", f"is {options.priority}", "it is 0 to 255", code="E242")
-    if options.expiration is not None and options.expiration > MAX_EXPIRATION_S:
-        raise OptionError("expiration", f"is {options.expiration}", "a broker takes 3650 days at most", code="E242")
-    texts = {"exchange": options.exchange, "reply_to": options.reply_to, "type": options.type}
+    if options.priority is not None and "{" not in options.priority:
+        _priority(options.priority)
+    if options.expiration is not None and "{" not in options.expiration:
+        _expiration(options.expiration)
+    given = {"reply_to": options.reply_to, "type": options.type}
+    texts = {"exchange": options.exchange, **{name: text for name, text in given.items() if "{" not in (text or "")}}
     check_short_strings([*texts.items(), *(("headers", name) for name in options.headers)])
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from typing import Final
@@ -13,10 +13,10 @@ from typing import Final
 from esb_plugins.adapters.aws.options import AwsOptions
 from esb_plugins.adapters.aws.sqs_leases import Leases, SqsMessage, open_leases
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE, is_fifo, queue_name
-from esb_plugins.adapters.broker_headers import LINE_BREAKS, lasting_digest, media_type_of_text
+from esb_plugins.adapters.broker_headers import LINE_BREAKS, as_bytes, lasting_digest, media_type_of_text
 from msgspec.structs import replace
 
-from esb import BrokerSession, Consumer, Context, DeliveryError, Incoming, Problem, Source
+from esb import BrokerSession, Consumer, Context, DeliveryError, HeaderType, Incoming, Problem, Source
 
 BATCH: Final = 100
 ID_LIFETIME_S: Final = 15 * 86400.0
@@ -71,6 +71,7 @@ def to_incoming(queue: str, message: SqsMessage) -> Incoming:
     return Incoming(
         body=body,
         headers=headers,
+        header_types=_types(message.get("MessageAttributes", {}), headers),
         about={
             "queue": queue,
             "message_id": message["MessageId"],
@@ -94,6 +95,19 @@ def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
     if any(name in incoming.headers for name in _POINTER_ATTRIBUTES) or _POINTER.match(message["Body"]):
         return replace(incoming, problem=Problem("M590", "the body is only a pointer to an object in S3"))
     return incoming
+
+
+def _types(attributes: SqsMessage, headers: Mapping[str, str]) -> dict[str, HeaderType]:
+    """The types of the attributes that `headers` do not have exactly."""
+    types = {}
+    for name, attribute in attributes.items():
+        own = attribute.get("DataType", "String")
+        if name.lower() not in headers:
+            types[name] = as_bytes(_text(attribute).encode(errors="surrogatepass"), f"sqs:{own}")
+        elif own != "String" or name not in headers:
+            is_number, is_binary = own.startswith("Number"), own.startswith("Binary")
+            types[name] = HeaderType("number" if is_number else "bytes" if is_binary else "text", f"sqs:{own}")
+    return types
 
 
 def _text(attribute: SqsMessage) -> str:

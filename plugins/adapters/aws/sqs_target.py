@@ -14,7 +14,20 @@ from esb_plugins.adapters.aws.options import AwsOptions
 from esb_plugins.adapters.aws.service import answered_error
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE, Queue, check_queue, is_fifo, open_queue
 
-from esb import Context, Delivery, Duration, HeaderTemplate, MaybeSent, OptionError, Receipt, Rejected, Template
+from esb import (
+    Context,
+    Delivery,
+    Duration,
+    HeaderFilter,
+    HeaderTemplate,
+    MaybeSent,
+    OptionError,
+    PassedHeader,
+    PassedHeaders,
+    Receipt,
+    Rejected,
+    Template,
+)
 
 MAX_BYTES: Final = 1_048_576
 """For one message with its attributes, and for all messages of a request."""
@@ -24,13 +37,16 @@ MAX_HEADERS: Final = 6
 MAX_DELAY_S: Final = 900
 _FORBIDDEN: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 _ATTRIBUTE_NAME: Final = re.compile(r"(?!aws\.|amazon\.)(?=.{1,256}\Z)[\w-]+(\.[\w-]+)*", re.ASCII | re.IGNORECASE)
+_NUMBER: Final = re.compile(r"[+-]?(?=[0-9.]{1,38}\Z)[0-9]+(\.[0-9]+)?")
 _ID: Final = re.compile(r"[!-~]{1,128}")
+_NONE_PASSED: Final = PassedHeaders()
 _NAME_HINT: Final = 'use letters, digits, "_", "-" and single dots inside, and do not begin with "AWS." or "Amazon."'
 
 
 class SqsTargetOptions(AwsOptions, frozen=True, kw_only=True):
     queue: str
     headers: dict[str, HeaderTemplate] = {}
+    pass_headers: list[str] = []
     group: Template | None = None
     deduplication_id: Template | None = None
     delay: Duration | None = None
@@ -39,7 +55,7 @@ class SqsTargetOptions(AwsOptions, frozen=True, kw_only=True):
 def check_options(options: SqsTargetOptions) -> None:
     """Raises OptionError."""
     check_queue("queue", options.queue, options)
-    if is_fifo(options.queue) and options.group is None:
+    if is_fifo(options.queue) and not options.group:
         raise OptionError("queue", "a FIFO queue needs a group", 'write group = "{body.customer}", or a fixed text')
     if not is_fifo(options.queue) and options.deduplication_id is not None:
         raise OptionError("deduplication_id", "only a FIFO queue takes a deduplication_id", "leave it out")
@@ -64,7 +80,8 @@ class SendBatches:
 
     max_bytes = MAX_BYTES
 
-    def __init__(self, queue: Queue, options: SqsTargetOptions, id_attribute: str) -> None:
+    def __init__(self, queue: Queue, options: SqsTargetOptions, id_attribute: str, passing: HeaderFilter) -> None:
+        self._passing = passing
         self._queue = queue
         self._options = options
         self._id_attribute = id_attribute
@@ -74,16 +91,22 @@ class SendBatches:
 
     def to_entry(self, delivery: Delivery, body: bytes, /) -> Entry:
         options, attributes = self._options, self._attributes(delivery)
-        delivery.exchange.request(f'{self._queue.service.place} queue "{self._queue.name}"', attributes)
+        room = MAX_ATTRIBUTES - len(attributes)
+        passed = self._passing.select(delivery, attributes, room) if options.pass_headers else _NONE_PASSED
+        shown = {**passed.texts, **attributes, **passed.remark} if options.pass_headers else attributes
+        delivery.exchange.request(f'{self._queue.service.place} queue "{self._queue.name}"', shown)
         fields: dict[str, Any] = {"MessageBody": _body_text(body), "MessageAttributes": {}}
         size = len(body)
         for name, value in attributes.items():
             _check_characters(f'the header "{name}"', value)
             fields["MessageAttributes"][name] = {"DataType": "String", "StringValue": value}
             size += len(name) + len("String") + len(value.encode())
+        for header in passed.headers:
+            fields["MessageAttributes"][header.name] = attribute = _typed_attribute(header)
+            size += len(header.name) + len(attribute["DataType"]) + len(header.data)
         if options.delay is not None:
             fields["DelaySeconds"] = int(options.delay)
-        if options.group is not None:
+        if options.group:
             fields["MessageGroupId"] = _valid_id("group", delivery.values.get("group", options.group))
         if not is_fifo(options.queue):
             return Entry(fields, size)
@@ -122,6 +145,30 @@ class SendBatches:
         return hashlib.sha256(b"%b\0%b" % (delivery.id.encode(), body)).hexdigest()
 
 
+def refusal(header: PassedHeader) -> str:
+    """The reason why SQS takes no such attribute; "" when it does."""
+    if not _ATTRIBUTE_NAME.fullmatch(header.name):
+        return "SQS takes no such name"
+    if not header.data:
+        return "SQS takes no empty value"
+    return (
+        "SQS does not take one of its characters"
+        if "bytes" not in header.kind and _FORBIDDEN.search(header.text)
+        else ""
+    )
+
+
+def _typed_attribute(header: PassedHeader) -> dict[str, Any]:
+    """An attribute of SQS keeps its whole type, such as `Number.int`."""
+    own = header.native.removeprefix("sqs:") if header.native.startswith("sqs:") else ""
+    is_number = header.kind == "number" and (own or _NUMBER.fullmatch(header.text))
+    if own.startswith("String"):  # a text with a line break has come as bytes
+        return {"DataType": own, "StringValue": header.data.decode(errors="backslashreplace")}
+    base = "Binary" if "bytes" in header.kind else "Number" if is_number else "String"
+    value = {"BinaryValue": header.data} if base == "Binary" else {"StringValue": header.text}
+    return {"DataType": own if own.startswith(base) else base, **value}
+
+
 def entry_error(where: str, failed: Mapping[str, Any]) -> Exception:
     """The error for an item of `Failed` in the answer to a batch."""
     status = 400 if failed.get("SenderFault") else 500
@@ -154,4 +201,5 @@ def _valid_id(option: str, value: str) -> str:
 async def open_target(options: SqsTargetOptions, context: Context) -> AsyncIterator[EntryTarget]:
     _check_attribute_name("id_header", id_attribute := context.id_header or ID_ATTRIBUTE)
     async with open_queue(options.queue, options, context) as queue:
-        yield EntryTarget(SendBatches(queue, options, id_attribute))
+        passing = HeaderFilter(options.pass_headers, context.logger("sqs"), refusal=refusal)
+        yield EntryTarget(SendBatches(queue, options, id_attribute, passing))

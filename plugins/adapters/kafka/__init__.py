@@ -2,7 +2,7 @@
 
 Begin with source.py and target.py, which declare them and do not import confluent-kafka. member.py reads as a member of
 a group, from the offsets that offsets.py chooses; publisher.py writes; cluster.py asks the brokers; records.py
-converts. key_steps.py has the steps `read_key` and `write_key`.
+converts; pattern.py reads several topics. key_steps.py has the steps `read_key` and `write_key`.
 """
 
 from __future__ import annotations

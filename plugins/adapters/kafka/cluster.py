@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, closing, suppress
+from fnmatch import fnmatchcase
 from typing import Any, Final, Literal
 
 from confluent_kafka import (
@@ -84,6 +85,8 @@ class Cluster:
     async def open(self) -> None:
         """Reads secrets and certificates as they are now. The first question connects."""
         options, context = self._options, self._context
+        if options.extensions and context.auth is None:
+            raise Unauthorized(f'{context.name} has extensions, which need auth = "NAME"', code="D910")
         if options.user is not None and context.auth is not None:
             raise Unauthorized(f"{context.name} has both user and auth; keep one", code="D910")
         for broker in options.calls(context):
@@ -95,7 +98,11 @@ class Cluster:
             settings: dict[str, Any] = {**self.settings, "error_cb": self._faults.add}
             self._admins.append(await asyncio.to_thread(AdminClient, settings))
         except KafkaException as error:
-            raise Unavailable(f"{self.brokers}: {error.args[0].str()}", code="D413") from error
+            text = error.args[0].str()
+            files = [
+                f" ({path})" for name, path in self.settings.items() if name.endswith(".location") and name in text
+            ]
+            raise Unavailable(f"{self.brokers}: {text}{''.join(files)}", code="D413") from error
         except DeliveryError:
             raise
         except EsbError as error:
@@ -116,6 +123,16 @@ class Cluster:
         [found] = await self._answers(asked.values(), f'topic "{name}"')
         _check_announced(node for partition in found.partitions for node in (partition.leader, *partition.replicas))
         return Topic(name, str(found.topic_id), len(found.partitions))
+
+    async def topics_matching(self, pattern: str) -> list[str]:
+        """Kafka's own topics match only a pattern that begins like them."""
+        await self.log_in()
+        try:
+            found = await asyncio.to_thread(self._admins[0].list_topics, timeout=self._timeout_s)
+        except KafkaException as error:
+            raise self.error_of(error.args[0], "the list of topics") from error
+        names = (name for name in found.topics if pattern.startswith("_") or not name.startswith("_"))
+        return sorted(name for name in names if fnmatchcase(name, pattern))
 
     async def offsets(
         self, topic: str, partitions: Iterable[int], at: Literal["earliest", "latest", "written"] | float
@@ -227,7 +244,12 @@ class Cluster:
                 with suppress(EsbError):  # the old token may still be valid; if not, the login is refused
                     token = await access_token(context, tls)
 
-        self.settings["oauth_cb"] = lambda _: (token, time.time() + 4 * TOKEN_INTERVAL_S)
+        self.settings["oauth_cb"] = lambda _: (
+            token,
+            time.time() + 4 * TOKEN_INTERVAL_S,
+            "esb",
+            self._options.extensions,
+        )
         self._renewal = asyncio.ensure_future(renew())
 
 
@@ -259,6 +281,9 @@ def _settings(options: Connection, context: Context) -> dict[str, Any]:
         settings["sasl.mechanism"] = "OAUTHBEARER"
     if isinstance(tls := options.tls, Tls):
         files = {"ca": tls.ca, "certificate": tls.cert, "key": tls.key}
+        for name in filter(None, files.values()):
+            if not (context.folder / name).is_file():
+                raise Unavailable(f"{options.brokers}: the file {context.folder / name} of tls is missing", code="D413")
         settings |= {f"ssl.{kind}.location": str(context.folder / name) for kind, name in files.items() if name}
     return settings
 

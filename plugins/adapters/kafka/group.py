@@ -52,7 +52,7 @@ async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, S
     # Another worker may have saved its partitions since the facts were read.
     memory = decode_memory(await context.checkpoint()).of(facts.memory.group, facts.topic, facts.positions)
     known = memory.current_notices(now := context.clock.now())
-    notices = [start.notice for start in starts.values() if start.notice and start.notice not in known]
+    notices = [text for text in dict.fromkeys(start.notice for start in starts.values()) if text and text not in known]
     for notice in notices:
         context.logger("kafka").error("%s", notice)
     memory = memory.with_marks(marks, facts.positions).with_notices(notices, now)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
-from esb_plugins.adapters.kafka.records import BINARY, key_bytes, to_text
+from esb_plugins.adapters.kafka.records import BINARY, KEY, key_bytes, to_text
 from msgspec import Struct
 
 from esb import Codec, Component, Context, Expression, Message, MessageError, Program, StepEffect
@@ -94,5 +94,6 @@ WRITE_KEY = Component(
     trusted=True,
     effect=lambda options: StepEffect(body="same", reads_only_options=True),
     source_fields=lambda options: ["key", "key_fields", "tombstone"],
+    key=lambda options: KEY,
     example="""do = [{ read = "json" }, { write_key = "json", value = '{"id": body.id}' }]""",
 )

@@ -24,6 +24,7 @@ from esb_plugins.adapters.kafka.partitions import Partition, Watch
 from esb_plugins.adapters.kafka.records import to_incoming
 
 from esb import BrokerSession, Context, DeliveryError, Incoming, StoreError, Unavailable
+from esb import Consumer as SourceLoop
 
 T = TypeVar("T")
 
@@ -86,11 +87,15 @@ class ClientThread:
 
 
 class Member(BrokerSession[Message]):
-    """`_granted` are the partitions that the group has given to this member, and that are not yet in `_owned`."""
+    """`_granted` are the partitions that the group has given to this member, and that are not yet in `_owned`.
+    `prefix` begins the names of their positions."""
 
     in_order = True
 
-    def __init__(self, options: KafkaSource, context: Context, cluster: Cluster, watch: Watch, flush: Flush) -> None:
+    def __init__(
+        self, options: KafkaSource, context: Context, cluster: Cluster, watch: Watch, flush: Flush, prefix: str
+    ) -> None:
+        self._prefix = prefix
         self._options = options
         self._context = context
         self._cluster = cluster
@@ -183,7 +188,9 @@ class Member(BrokerSession[Message]):
         await save_beginnings(context, facts, starts)
         await self._watch.report()
         if await self._commit({number: start.mark for number, start in starts.items()}):
-            self._owned.update({number: Partition(options, number, start.mark) for number, start in starts.items()})
+            self._owned.update(
+                {number: Partition(options, number, start.mark, self._prefix) for number, start in starts.items()}
+            )
             self._granted, self._is_held = [], True
 
     async def _hold_while_full(self) -> None:
@@ -313,13 +320,24 @@ class Member(BrokerSession[Message]):
 
 
 @asynccontextmanager
-async def open_member(options: KafkaSource, context: Context, watch: Watch, flush: Flush) -> AsyncIterator[Member]:
+async def open_member(
+    options: KafkaSource, context: Context, watch: Watch, flush: Flush, prefix: str = ""
+) -> AsyncIterator[Member]:
     """Raises Unavailable or Unauthorized."""
     async with open_cluster(options, context) as cluster:
         topic = await cluster.describe(options.topic)
-        member = Member(options, context, cluster, watch, flush)
+        member = Member(options, context, cluster, watch, flush, prefix)
         try:
             await member.join(topic)
             yield member
         finally:
             await member.leave()
+
+
+def make_consumer(options: KafkaSource, context: Context, prefix: str = "") -> SourceLoop[Message]:
+    """The source for one topic."""
+    watch = Watch(context)
+    consumer: SourceLoop[Message] = SourceLoop(
+        context, lambda: open_member(options, context, watch, consumer.flush, prefix), options.topic
+    )
+    return consumer

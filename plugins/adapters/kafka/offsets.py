@@ -18,6 +18,7 @@ FIRST_GENERATION: Final = "0"
 NOTICE_LIFETIME_S: Final = 86_400.0
 """A gap is shown as a problem for this long."""
 MAX_NOTICES: Final = 5
+_FROM_THE_START: Final = "from its first record"
 
 Place = Literal["earliest", "latest"] | float
 
@@ -126,11 +127,16 @@ def decode_memory(checkpoint: bytes | None) -> Memory:
 
 def decode_mark(commit: Commit) -> Mark | None:
     """None for an offset that another program has set."""
+    mark = _any_mark(commit)
+    return mark if mark is not None and mark.offset == commit.offset else None
+
+
+def _any_mark(commit: Commit) -> Mark | None:
+    """MirrorMaker copies the metadata, also beside an offset that it has translated."""
     try:
-        mark = msgspec.json.decode(commit.metadata, type=Mark)
+        return msgspec.json.decode(commit.metadata, type=Mark)
     except msgspec.DecodeError:
         return None
-    return mark if mark.offset == commit.offset else None
 
 
 def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -> Start:
@@ -145,11 +151,21 @@ def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -
             mark = replace(known or fresh, offset=max(stored, 0 if known is None else known.offset))
             return _within_limits(number, mark, facts, new_generation)
         is_added = memory.is_remade or number >= fresh.partitions
-        return Start(fresh, None if is_added or begin == "earliest" else begin)
+        notice = _other_topic(topic, _FROM_THE_START) if memory.is_remade and number in memory.beginnings else ""
+        return Start(fresh, None if is_added or begin == "earliest" else begin, notice)
     if (own := decode_mark(commit)) is None:
         moved = replace(fresh, generation=new_generation, offset=min(commit.offset, facts.end[number]))
-        return _within_limits(number, moved, facts, new_generation)
-    return _within_limits(number, own, facts, new_generation) if own.topic_id == topic.id else Start(fresh)
+        start, copied = _within_limits(number, moved, facts, new_generation), _any_mark(commit)
+        if copied is not None and copied.topic_id != topic.id and not start.notice:
+            return replace(start, notice=_other_topic(topic, "at the offsets that were copied for its group"))
+        return start
+    if own.topic_id != topic.id:
+        return Start(fresh, notice=_other_topic(topic, _FROM_THE_START))
+    return _within_limits(number, own, facts, new_generation)
+
+
+def _other_topic(topic: Topic, where: str) -> str:
+    return f"D552 {topic.name} is a mirror, or was made again: it is read {where}, and records may be delivered again"
 
 
 def _within_limits(number: int, mark: Mark, facts: Facts, new_generation: str) -> Start:

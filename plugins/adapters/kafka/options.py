@@ -9,7 +9,18 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb import Context, Duration, OptionError, Remote, Secret, Template, Tls, read_moment, split_address
+from esb import (
+    Context,
+    Duration,
+    NumberTemplate,
+    OptionError,
+    Remote,
+    Secret,
+    Template,
+    Tls,
+    read_moment,
+    split_address,
+)
 
 NEEDS: Final = {"confluent_kafka": "kafka"}
 PASSWORD_MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
@@ -25,6 +36,7 @@ class Connection(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     user: str | None = None
     password: Secret | None = None
     mechanism: str | None = None
+    extensions: dict[str, str] = {}
 
     def calls(self, context: Context) -> list[Remote]:
         return [Remote(*split_address(address), bool(self.tls)) for address in self.brokers.split(",")]
@@ -37,6 +49,10 @@ class KafkaSource(Connection, frozen=True, kw_only=True):
     group: str
     start: str = "earliest"
     session_timeout: Duration = Duration(10)
+
+    @property
+    def is_pattern(self) -> bool:
+        return "*" in self.topic
 
     @property
     def begin(self) -> Literal["earliest", "latest"] | float:
@@ -52,6 +68,7 @@ class KafkaTarget(Connection, frozen=True, kw_only=True):
 
     topic: Template
     key: Template | None = None
+    partition: NumberTemplate | None = None
     headers: dict[str, Template] = {}
     pass_headers: list[str] = []
     tombstone: Template | None = None
@@ -66,7 +83,8 @@ def is_topic(name: str) -> bool:
 def check_source(options: KafkaSource) -> None:
     """Raises OptionError for invalid options, without connecting."""
     _check_connection(options)
-    _check_topic(options.topic)
+    if not (options.is_pattern and is_topic(options.topic.replace("*", "x"))):
+        _check_topic(options.topic)
     if not options.group:
         raise OptionError("group", "group is empty", 'write for example group = "esb"')
     if not 1 <= options.session_timeout <= 300:
@@ -83,6 +101,8 @@ def check_target(options: KafkaTarget) -> None:
     _check_connection(options)
     if "{" not in options.topic:
         _check_topic(options.topic)
+    if options.partition is not None and options.partition.startswith("-"):
+        raise OptionError("partition", f"partition is {options.partition}", "partitions count from 0")
     if options.tombstone is not None and "{" not in options.tombstone and options.tombstone not in ("true", "false"):
         hint = 'write "true", "false", or a condition in braces such as "{body.deleted}"'
         raise OptionError("tombstone", f'"{options.tombstone}" is no condition', hint)
@@ -111,6 +131,17 @@ def _check_connection(options: Connection) -> None:
             message = "server_name cannot be used: each broker is checked by the name that it announces"
             raise OptionError("tls", message, "leave it out")
     _check_login(options)
+    _check_extensions(options)
+
+
+def _check_extensions(options: Connection) -> None:
+    """RFC 7628, 3.1."""
+    if options.extensions and options.user is not None:
+        raise OptionError("extensions", "only a login with a token has extensions", 'write auth = "NAME"')
+    for name, value in options.extensions.items():
+        if name == "auth" or not (name.isascii() and name.isalpha() and value.isascii() and value.isprintable()):
+            hint = 'a name has only ASCII letters and is not "auth", and a value is printable ASCII'
+            raise OptionError("extensions", f'"{name}" cannot be sent as an extension', hint)
 
 
 def _check_login(options: Connection) -> None:

@@ -23,9 +23,9 @@ class Partition:
     """Offsets in the order in which they pass a record: `fetched` from the broker, `mark` on disk, `released` for a
     commit, `committed`. Each is the offset behind the record."""
 
-    def __init__(self, options: KafkaSource, number: int, mark: Mark) -> None:
+    def __init__(self, options: KafkaSource, number: int, mark: Mark, prefix: str = "") -> None:
         self.number = number
-        self.name = str(number)
+        self.name = f"{prefix}{number}"
         self.id_prefix = f"{options.group}/{options.topic}/{mark.topic_id}/{number}/{mark.generation}/"
         self.fetched = self.committed = self._read = mark.offset
         self.released = self._stored = mark

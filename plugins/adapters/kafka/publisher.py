@@ -9,20 +9,31 @@ from typing import Any, Final
 
 import confluent_kafka
 from confluent_kafka import KafkaError, KafkaException, Message
+from esb_plugins.adapters.broker_headers import packing_headers
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults
 from esb_plugins.adapters.kafka.options import TOPIC_RULE, KafkaTarget, is_topic
 from esb_plugins.adapters.kafka.records import (
     TOMBSTONE,
     RecordHeaders,
     header_bytes,
-    header_filter,
     key_bytes,
-    passed_headers,
+    passed_bytes,
 )
 from esb_plugins.cloudevents.bindings import KAFKA, to_binary
 from msgspec import Struct
 
-from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Unauthorized, quoted
+from esb import (
+    Context,
+    Delivery,
+    DeliveryError,
+    HeaderFilter,
+    MaybeSent,
+    PassedHeaders,
+    Receipt,
+    Rejected,
+    Unauthorized,
+    quoted,
+)
 
 MAX_RECORD_BYTES: Final = 50_000_000
 """A broker closes the connection at a request of 100 MB, and names no reason."""
@@ -41,6 +52,8 @@ _SETTINGS: Final = {
 }
 
 ID_HEADER: Final = "delivery-id"
+BY_KEY: Final = -1
+"""In place of a partition: the library chooses it."""
 _INVALID: Final = (
     KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.INVALID_RECORD, KafkaError.INVALID_MSG,
     KafkaError.INVALID_TIMESTAMP, KafkaError._INVALID_DIFFERENT_RECORD,
@@ -59,6 +72,7 @@ class Record(Struct, frozen=True):
     value: bytes | None
     key: bytes | None
     headers: RecordHeaders
+    partition: int = BY_KEY
 
 
 class Reports:
@@ -94,7 +108,14 @@ class Producer:
             self.faults.clear()
         for key, item in records.items():
             try:
-                client.produce(item.topic, item.value, item.key, headers=item.headers, on_delivery=partial(add, key))
+                client.produce(
+                    item.topic,
+                    item.value,
+                    item.key,
+                    item.partition,
+                    headers=item.headers,
+                    on_delivery=partial(add, key),
+                )
             except KafkaException as error:
                 add(key, error.args[0])
             except BufferError:
@@ -141,11 +162,12 @@ class Producer:
 
 
 class Link:
-    """The clients of a target, from one failure of the connection to the next. `topics` are known to exist."""
+    """The clients of a target, from one failure of the connection to the next. `topics` are known to exist, with
+    these numbers of partitions."""
 
     def __init__(self, options: KafkaTarget, context: Context) -> None:
         self.cluster = Cluster(options, context)
-        self.topics: set[str] = set()
+        self.topics: dict[str, int] = {}
         self.users = 0
         self._own = {"compression.type": options.compression, "message.timeout.ms": max(int(context.timeout * 800), 2)}
         self._producers: dict[bool, Producer] = {}
@@ -170,7 +192,8 @@ class Publisher:
     def __init__(self, options: KafkaTarget, context: Context) -> None:
         self._options = options
         self._context = context
-        self._passes = header_filter(options.pass_headers) if options.pass_headers else None
+        make_filter = partial(HeaderFilter, options.pass_headers, context.logger("kafka"), repeats=True)
+        self._restoring, self._plain = make_filter(), make_filter(restores=False)
         self._id_header = context.id_header or ID_HEADER
         self._link: Link | None = None
         self._lock = asyncio.Lock()
@@ -216,20 +239,28 @@ class Publisher:
         is_marked = delivery.media_type == TOMBSTONE
         is_tombstone = is_marked and not body if deletes is None else deletes == "true"
         own = self._own_headers(delivery, "" if is_marked or is_tombstone else delivery.media_type)
-        headers = list(own.items())
-        if self._passes is not None:
-            taken = {name.lower() for name in own}
-            headers[:0] = [
-                pair for pair in passed_headers(delivery.headers, self._passes) if pair[0].lower() not in taken
-            ]
+        own |= packing_headers(delivery, body, self._context)
         exchange = delivery.exchange
         exchange.address, exchange.headers = f'{self._options.brokers} topic "{topic}"', own
-        encoded: RecordHeaders = [(name, header_bytes(text)) for name, text in headers]
+        encoded: RecordHeaders = [(name, header_bytes(text)) for name, text in own.items()]
+        if self._options.pass_headers:
+            passed = self._passed(delivery, own)
+            encoded[:0] = [(header.name, passed_bytes(header)) for header in passed.headers]
+            exchange.headers = own | passed.remark
         if attributes:  # passed headers may have those of another event
-            exchange.headers = own | attributes
+            exchange.headers = {**exchange.headers, **attributes}
             encoded = [pair for pair in encoded if pair[0] in own or not pair[0].lower().startswith(KAFKA.prefix)]
             encoded += [(name, text.encode()) for name, text in attributes.items()]
-        return Record(topic, None if is_tombstone else body, key_bytes(key), encoded)
+        partition = _partition(values["partition"]) if "partition" in values else BY_KEY
+        return Record(topic, None if is_tombstone else body, key_bytes(key), encoded, partition)
+
+    def _passed(self, delivery: Delivery, own: Mapping[str, str]) -> PassedHeaders:
+        config_format, passed = self._context.config_format, self._restoring.select(delivery, own)
+        if config_format.applies("passed_names") or "esb-header-forms" not in delivery.headers:
+            return passed
+        if (plain := self._plain.select(delivery, own)).texts != passed.texts:
+            config_format.note("passed_names", self._context.name)
+        return PassedHeaders(plain.headers, passed.left_out)
 
     def _own_headers(self, delivery: Delivery, media_type: str) -> dict[str, str]:
         headers = {"content-type": media_type} if media_type else {}
@@ -284,19 +315,24 @@ class Publisher:
             self._link = None
 
     async def _check_topics(self, link: Link, records: Mapping[int, Record], results: Results) -> None:
-        """Gives the records of an unusable topic their error. The producer would only report a timeout."""
-        for topic in {record.topic for record in records.values()} - link.topics:
+        """Gives the records of an unusable topic or partition their error. The producer would only report a timeout."""
+        known = link.topics
+        for topic in {one.topic for one in records.values() if one.partition >= known.get(one.topic, BY_KEY)}:
             try:
                 if not is_topic(topic):
                     raise Rejected(f"{quoted(topic)} is not the name of a topic: {TOPIC_RULE}", code="D916")
-                await link.cluster.describe(topic)
-                link.topics.add(topic)
+                known[topic] = count = (await link.cluster.describe(topic)).partitions
             except DeliveryError as error:
                 if isinstance(error, Unauthorized):
                     self._retire(link)
                 elif error.code not in ("D911", "D916"):
                     raise
                 results.update({key: error for key, record in records.items() if record.topic == topic})
+            else:
+                for key, record in records.items():
+                    if record.topic == topic and record.partition >= count:
+                        text = f'topic "{topic}" has no partition {record.partition}, only 0 to {count - 1}'
+                        results[key] = Rejected(text, code="D551")
 
     async def _produce(self, link: Link, producer: Producer, records: Mapping[int, Record], results: Results) -> None:
         reports = producer.send(records)
@@ -325,3 +361,10 @@ class Publisher:
             if error.code() == KafkaError._PURGE_QUEUE:
                 return refusal
         return MaybeSent(f"{topic}: no confirmation: {producer.faults.last or error.str()}", code="D917")
+
+
+def _partition(text: str) -> int:
+    """An empty text names no partition. Raises Rejected."""
+    if text and not (text.isdecimal() and len(text) <= 9):
+        raise Rejected(f"partition is {quoted(text)}, and not the number of a partition", code="D551")
+    return int(text) if text else BY_KEY

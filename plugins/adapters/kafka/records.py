@@ -5,16 +5,14 @@ from __future__ import annotations
 import re
 from base64 import b64decode, b64encode
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
-from fnmatch import translate
-from functools import lru_cache
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from esb import Incoming, Position, Problem
+from esb import HeaderType, Incoming, PassedHeader, Position, Problem
 
 if TYPE_CHECKING:
     from confluent_kafka import Message
@@ -23,6 +21,8 @@ TOMBSTONE: Final = "application/x-kafka-tombstone"
 """The media type of the empty message that stands for a record without a value."""
 BINARY: Final = "base64:"
 """Begins the text of bytes that are no text. Alone it stands for an empty key, and for a header without a value."""
+KEY: Final = 'has(source.tombstone) ? source.?key.orValue("") : ""'
+"""The expression for the key of a record. Other sources mean something else by `source.key`."""
 NAMES_HEADER: Final = "kafka-header-names"
 """A JSON object with the names in the record of those headers that have another name in the message."""
 MAX_TIME_MS: Final = 253_402_300_800_000
@@ -32,11 +32,12 @@ RecordHeaders = list[tuple[str, str | bytes | None]]
 
 _UNREADABLE: Final[RecordHeaders] = []
 """Stands for the headers of a record that the library could not read."""
+_NO_TYPES: Final[dict[str, HeaderType]] = {}
 _CONTROL: Final = re.compile(r"[\0-\x08\n-\x1f]")
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 _read_headers = methodcaller("headers")
 """The library returns a broken list with an error set. A direct call misses that error once Python has optimised it."""
-_decode_names = msgspec.json.Decoder(dict[str, str]).decode
+_BYTES: Final = HeaderType("bytes", "kafka")
 
 
 def to_text(data: bytes) -> str:
@@ -69,6 +70,10 @@ def header_bytes(text: str) -> bytes | None:
     return None if text == BINARY else to_bytes(text)
 
 
+def passed_bytes(header: PassedHeader) -> bytes | None:
+    return header.data if "bytes" in header.kind and header.native != _BYTES.native else header_bytes(header.text)
+
+
 def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> Incoming:
     value, key, offset, time_ms = record.value(), record.key(), record.offset() or 0, record.timestamp()[1]
     try:
@@ -83,6 +88,9 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
     return Incoming(
         body=value or b"",
         headers=headers,
+        header_types={name: _BYTES for name, text in headers.items() if text.startswith(BINARY)}
+        if pairs
+        else _NO_TYPES,
         about={
             "topic": topic,
             "partition": record.partition(),
@@ -116,26 +124,3 @@ def message_headers(pairs: Sequence[tuple[str, bytes | None]]) -> dict[str, str]
         if own != name:
             names[own] = name
     return {**headers, NAMES_HEADER: msgspec.json.encode(names).decode()}
-
-
-def header_filter(patterns: Sequence[str]) -> Callable[[str], bool]:
-    """Returns whether a name matches one of the patterns. The headers of esb and of this adapter match none."""
-    pattern = re.compile("|".join(map(translate, patterns)), re.IGNORECASE)
-
-    @lru_cache(1024)
-    def passes(name: str) -> bool:
-        return not name.lower().startswith(("esb-", NAMES_HEADER)) and pattern.match(name) is not None
-
-    return passes
-
-
-def passed_headers(headers: Mapping[str, str], passes: Callable[[str], bool]) -> list[tuple[str, str]]:
-    """The headers of a message that pass, with the names that they had in their record."""
-    try:
-        names = _decode_names(headers[NAMES_HEADER]) if NAMES_HEADER in headers else {}
-    except msgspec.DecodeError:
-        names = {}
-    # Any sender can write the names, so they may change only the spelling of a header, and drop its number.
-    restored = ((names.get(name, name), name, value) for name, value in headers.items())
-    named = ((old if name.startswith(_CONTROL.sub("?", old.lower())) else name, value) for old, name, value in restored)
-    return [(name, value) for name, value in named if passes(name)]

@@ -2,51 +2,48 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
 
 from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaSource, check_source, warnings_of
 from esb_plugins.adapters.kafka.peers import source_peer
+from esb_plugins.adapters.kafka.records import KEY
 
-from esb import Component, Consumer, Context, Lag, Location, Reach, Sample, Seek
+from esb import Component, Context, Lag, Location, Reach, Sample, Seek, Source
 
 
 @asynccontextmanager
-async def _open(options: KafkaSource, context: Context) -> AsyncIterator[Consumer[Any]]:
-    from esb_plugins.adapters.kafka.member import open_member
-    from esb_plugins.adapters.kafka.partitions import Watch
+async def _open(options: KafkaSource, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.kafka.member import make_consumer
+    from esb_plugins.adapters.kafka.pattern import Topics
 
-    watch = Watch(context)
-    consumer: Consumer[Any] = Consumer(
-        context, lambda: open_member(options, context, watch, consumer.flush), options.topic
-    )
-    yield consumer
+    yield Topics(options, context) if options.is_pattern else make_consumer(options, context)
 
 
 async def _probe(options: KafkaSource, context: Context) -> str:
     found = await _lag(options, context)
+    if options.is_pattern:
+        names = sorted({name.partition("/")[0] for name in found.partitions})
+        return f"{options.brokers} has the topics: {', '.join(names) or 'none'}; records that wait: {found.messages}"
     return f'{options.brokers} has the topic "{options.topic}"; records that wait: {found.messages}'
 
 
 async def _lag(options: KafkaSource, context: Context) -> Lag:
     from esb_plugins.adapters.kafka.group import lag
+    from esb_plugins.adapters.kafka.pattern import Topics
 
-    return await lag(options, context)
+    return await (Topics(options, context).lag() if options.is_pattern else lag(options, context))
 
 
 async def _seek(options: KafkaSource, context: Context, wanted: Seek) -> Mapping[str, int]:
     from esb_plugins.adapters.kafka.group import seek
+    from esb_plugins.adapters.kafka.pattern import Topics
 
-    return await seek(options, context, wanted)
+    return await (Topics(options, context).seek(wanted) if options.is_pattern else seek(options, context, wanted))
 
 
 def _locations(options: KafkaSource) -> list[Location]:
-    """Of a regular expression only the fixed beginning is compared."""
-    fixed = re.match(r"\^((?:[\w-]|\\\.)*)", options.topic)
-    topic = options.topic if fixed is None else fixed[1].replace("\\", "") + "*"
-    return [Location(broker, topic) for broker in options.brokers.split(",")]
+    return [Location(broker, options.topic) for broker in options.brokers.split(",")]
 
 
 SOURCE = Component(
@@ -56,6 +53,7 @@ SOURCE = Component(
     options=KafkaSource,
     main="brokers",
     source_fields=lambda options: ["topic", "partition", "offset", "key", "tombstone", "timestamp"],
+    key=lambda options: KEY,
     calls=Connection.calls,
     open=_open,
     trusted=True,

@@ -51,6 +51,7 @@ TARGET = Component(
     probe=_probe,
     responds=lambda options: "no",
     order_by=lambda options: options.key,
+    key_option=lambda options: "key",
     idempotent="yes",
     sample=Sample(
         body=b'{"id":"A-1"}',

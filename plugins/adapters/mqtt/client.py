@@ -107,6 +107,10 @@ def publish_properties(message: Publication) -> Any:
         properties.UserProperty = list(message.properties)
     if message.content_type:
         properties.ContentType = message.content_type
+    if message.response_topic:
+        properties.ResponseTopic = message.response_topic
+    if message.correlation_data:
+        properties.CorrelationData = message.correlation_data
     if message.expiration_s is not None:
         properties.MessageExpiryInterval = message.expiration_s
     return properties

@@ -32,11 +32,15 @@ class Publication(Struct, frozen=True, kw_only=True):
     properties: Sequence[tuple[str, str]] = ()
     content_type: str = ""
     expiration_s: int | None = None
+    response_topic: str = ""
+    correlation_data: bytes = b""
 
     def size(self) -> int:
         """The bytes of the packet in version 5."""
         extra = sum(5 + len(name.encode()) + len(value.encode()) for name, value in self.properties)
         extra += 3 + len(self.content_type.encode()) if self.content_type else 0
+        extra += 3 + len(self.response_topic.encode()) if self.response_topic else 0
+        extra += 3 + len(self.correlation_data) if self.correlation_data else 0
         extra += 0 if self.expiration_s is None else 5
         rest = 4 + len(self.topic.encode()) + _length_bytes(extra) + extra + len(self.body)
         return 1 + _length_bytes(rest) + rest

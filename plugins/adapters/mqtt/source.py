@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
-from esb_plugins.adapters.broker_headers import LINE_BREAKS, valid_media_type
+from esb_plugins.adapters.broker_headers import LINE_BREAKS, TEXT, as_bytes, valid_media_type
 from esb_plugins.adapters.mqtt.kept_session import MAX_PREFETCH, Identifier, Losses, Record, publisher_id
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Received
@@ -26,6 +26,7 @@ from esb import (
     Context,
     DeliveryError,
     Duration,
+    HeaderType,
     Incoming,
     Location,
     OptionError,
@@ -37,6 +38,8 @@ from esb import (
     describe,
     one_line,
 )
+
+_PROPERTIES: Final = {"response-topic": "response_topic", "correlation-data": "correlation_data"}
 
 log = logging.getLogger("esb.mqtt")
 
@@ -62,6 +65,8 @@ def to_incoming(message: Received, source_id: str, doubt: str = "") -> Incoming:
     return Incoming(
         body=message.body,
         headers=_headers(message) if message.properties else {},
+        header_types=_header_types(message) if message.properties else {},
+        properties=_PROPERTIES,
         about={
             "topic": message.topic,
             "levels": message.topic.split("/"),
@@ -77,6 +82,15 @@ def to_incoming(message: Received, source_id: str, doubt: str = "") -> Incoming:
         can_reject=False,
         media_type=valid_media_type(message.content_type),
     )
+
+
+def _header_types(message: Received) -> dict[str, HeaderType]:
+    """The user properties that `_headers` does not have exactly."""
+    types = {name: TEXT for name, _ in message.properties if not name.islower()}
+    for name, value in message.properties:
+        if LINE_BREAKS.search(name + value):
+            types[name] = HeaderType("lost") if LINE_BREAKS.search(name) else as_bytes(value.encode())
+    return types
 
 
 def _headers(message: Received) -> dict[str, str]:

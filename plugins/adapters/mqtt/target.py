@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 from uuid import uuid4
 
+from esb_plugins.adapters.broker_headers import packing_headers
 from esb_plugins.adapters.mqtt.kept_session import ID_PROPERTY
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Publication, Reason, Welcome
@@ -25,10 +26,13 @@ from esb import (
     Delivery,
     DeliveryError,
     Duration,
+    HeaderFilter,
     HeaderTemplate,
     Location,
     MaybeSent,
     OptionError,
+    PassedHeader,
+    PassedHeaders,
     Reach,
     Receipt,
     Rejected,
@@ -50,6 +54,8 @@ MESSAGE_FAULTS: Final = (0x81, 0x82, 0x87, 0x90, 0x95, 0x99, 0x9A)
 """Reason codes that the same message would get again."""
 CLOSINGS: Final = 3
 """A message after which the broker closes this many connections in a row is a dead letter."""
+_PROPERTIES: Final = ("response-topic", "correlation-data")
+_NONE_PASSED: Final = PassedHeaders()
 
 
 class MqttTarget(BrokerOptions, frozen=True, kw_only=True):
@@ -59,6 +65,7 @@ class MqttTarget(BrokerOptions, frozen=True, kw_only=True):
     topic: TopicTemplate | None = None
     subtopic: Template | None = None
     headers: dict[str, HeaderTemplate] = {}
+    pass_headers: list[str] = []
     retain: bool = False
     expiration: Duration | None = None
     client_id: str = "esb"
@@ -90,6 +97,9 @@ class Publisher:
         self._shared = _shared_client(options, context)
         self._single = _shared_client(replace(options, will=None), context)
         self._single_turn = asyncio.Lock()
+        self._passing = HeaderFilter(
+            options.pass_headers, context.logger("mqtt"), refusal=refusal, repeats=True, properties=_PROPERTIES
+        )
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the broker has acknowledged the message."""
@@ -160,7 +170,13 @@ class Publisher:
             body = delivery.content or b""
         is_5 = options.version == "5"
         headers, content_type = (self._headers(delivery) | attributes, delivery.media_type) if is_5 else ({}, "")
+        if is_5:
+            headers |= packing_headers(delivery, body, self._context)
         shown = {"content_type": content_type, **headers} if content_type else headers
+        passed = _NONE_PASSED
+        if options.pass_headers:
+            passed = self._passing.select(delivery, [*headers, "content-type"])
+            shown = {**passed.texts, **shown, **passed.remark}
         delivery.exchange.request(f'{options.url} topic "{topic}"', shown)
         if topic.startswith("$") and not (options.topic or options.subtopic or "").startswith("$"):
             raise Rejected(
@@ -170,7 +186,9 @@ class Publisher:
             topic=topic,
             body=body,
             retain=options.retain,
-            properties=list(headers.items()),
+            properties=[*((header.name, header.text) for header in passed.headers), *headers.items()],
+            response_topic=_response_topic(passed.properties.get("response-topic", "")),
+            correlation_data=_correlation_data(passed.properties.get("correlation-data", "")),
             content_type=content_type,
             expiration_s=None if options.expiration is None else math.ceil(options.expiration),
         )
@@ -203,6 +221,27 @@ async def _wait(client: Client, answers: Sequence[Answer]) -> None:
             answer.cancel()
         client.abort()
         raise
+
+
+def refusal(header: PassedHeader) -> str:
+    """The reason why MQTT takes no such user property; "" when it does."""
+    fault = text_fault(header.name) or text_fault(header.text)
+    return fault and f"it {fault}"
+
+
+def _response_topic(text: str) -> str:
+    """Raises Rejected for a topic because of which the broker would close the connection."""
+    if text and (fault := topic_fault(text)):
+        raise Rejected(f"the response topic {fault}", code="D930")
+    return text
+
+
+def _correlation_data(text: str) -> bytes:
+    """Raises Rejected."""
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        raise Rejected("the correlation data is not hexadecimal", code="D930") from None
 
 
 def check_message(message: Publication, limits: Welcome) -> None:
@@ -249,9 +288,11 @@ def check_options(options: MqttTarget) -> None:
     if options.version != "5" and options.cloudevents:
         hint = 'leave it out for the structured mode, or write version = "5"'
         raise OptionError("cloudevents", "MQTT 3.1.1 has no binary mode", hint)
-    if options.version != "5" and (options.headers or options.expiration):
-        option = "headers" if options.headers else "expiration"
-        raise OptionError(option, f"MQTT 3.1.1 has no {option}", 'leave it out, or write version = "5"')
+    if options.version != "5" and (options.headers or options.pass_headers or options.expiration):
+        option = "headers" if options.headers else "pass_headers" if options.pass_headers else "expiration"
+        raise OptionError(
+            option, f"MQTT 3.1.1 has no {option.removeprefix('pass_')}", 'leave it out, or write version = "5"'
+        )
 
 
 def _literal_ends(template: str) -> str:

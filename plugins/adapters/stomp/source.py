@@ -13,10 +13,12 @@ from functools import partial
 from typing import Final
 
 import msgspec
-from esb_plugins.adapters.broker_headers import lasting_digest
+from esb_plugins.adapters.broker_headers import PROPERTY, lasting_digest
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.broker import (
+    GROUP_HEADER,
     ID_HEADER,
+    JMS_NAMES,
     STATUS_HEADER,
     BrokerOptions,
     ack_id,
@@ -72,6 +74,9 @@ _PROTOCOL_HEADERS: Final = frozenset(
 _EMPTY: Final = "stomp_without_body"
 _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
+_OWN_NAMES: Final = {jms: own for own, jms in JMS_NAMES.items()}
+_HEADER_TYPES: Final = dict.fromkeys(("correlation-id", "type"), PROPERTY)
+_PROPERTIES: Final = {"priority": "priority"}
 _CHANGING_PREFIXES: Final = ("_", "JMSX")
 """Headers that may differ between two deliveries by the broker."""
 
@@ -229,9 +234,11 @@ class StompSession(BrokerSession[Frame]):
         """A message of another esb is known by its delivery id, so that a repeated send is a duplicate too."""
         headers, digest = item.headers, hashlib.sha256(item.body).digest()
         name = stable_id(self._client, headers)
-        own = {key: value for key, value in headers.items() if key not in _PROTOCOL_HEADERS}
+        own = {_OWN_NAMES.get(key, key): value for key, value in headers.items() if key not in _PROTOCOL_HEADERS}
         if self._is_converted and CONVERSION.items() <= own.items():
             del own["transformation"]
+        if "_AMQ_GROUP_ID" in own:  # the name at Artemis
+            own.setdefault(GROUP_HEADER, own["_AMQ_GROUP_ID"])
         # The time is needed because a broker that has lost its data counts from the beginning again.
         known_as = name and f"{name}/{headers.get('timestamp', '')}"
         if sent_id := own.get(ID_HEADER):
@@ -239,6 +246,8 @@ class StompSession(BrokerSession[Frame]):
         return Incoming(
             body=item.body,
             headers=own | {key: item.repeats[key] for key in _ALSO_PROPERTIES if key in item.repeats},
+            header_types=_HEADER_TYPES,
+            properties=_PROPERTIES,
             about=_about(headers, name),
             source_id=f"{self._label}/{known_as}/{digest.hex()}" if known_as else None,
             media_type=find_media_type(item, self._client.server),
@@ -322,7 +331,7 @@ def _about(headers: Mapping[str, str], message_id: str) -> dict[str, object]:
     return {
         "destination": headers.get("destination", ""),
         "message_id": message_id,
-        "delivery_id": headers.get(ID_HEADER, ""),
+        "delivery_id": headers.get(JMS_NAMES[ID_HEADER]) or headers.get(ID_HEADER, ""),
         "correlation_id": headers.get("correlation-id", ""),
         "reply_to": headers.get("reply-to", ""),
         "type": headers.get("type", ""),
@@ -422,6 +431,7 @@ SOURCE = Component(
     options=StompSource,
     main="url",
     source_fields=lambda options: _SOURCE_FIELDS,
+    key=lambda options: f'header["{GROUP_HEADER}"]',
     calls=BrokerOptions.calls,
     reach=Reach.nothing,
     locations=_locations,

@@ -8,9 +8,12 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import Final
 
+from esb_plugins.adapters.broker_headers import packing_headers
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.broker import (
+    GROUP_HEADER,
     ID_HEADER,
+    JMS_NAMES,
     STATUS_HEADER,
     BrokerOptions,
     body_headers,
@@ -33,9 +36,11 @@ from esb import (
     Delivery,
     DeliveryError,
     Duration,
+    HeaderFilter,
     Location,
     MaybeSent,
     OptionError,
+    PassedHeader,
     Reach,
     Receipt,
     Rejected,
@@ -51,6 +56,10 @@ _RESERVED_HEADERS: Final = frozenset(
         "message-id", "persistent", "priority", "receipt", "reply-to", "subscription", "transaction", "type",
     }
 )  # fmt: skip
+_BROKER_HEADERS: Final = re.compile(
+    "_+AMQ|AMQ_SCHEDULED|JMSXDeliveryCount|JMSXUserID|JMSXGroupFirst|(?:amq-msg-type|redelivered|timestamp|transformation)$"
+)
+"""A broker acts on these: by `_AMQ_DUPL_ID` it would drop all parts of a message but the first."""
 _NOT_IN_NAMES: Final = re.compile(r"[,*>#?\x00-\x1f]|::|^/|^\s*$")
 """With these a broker would send to several destinations, or to another kind."""
 
@@ -61,6 +70,8 @@ class StompTarget(BrokerOptions, frozen=True, kw_only=True):
     queue: Template | None = None
     topic: Template | None = None
     headers: dict[str, Template] = {}
+    pass_headers: list[str] = []
+    group: Template | None = None
     persistent: bool = True
     priority: int | None = None
     expiration: Duration | None = None
@@ -68,6 +79,10 @@ class StompTarget(BrokerOptions, frozen=True, kw_only=True):
     correlation_id: Template | None = None
     reply_to: str | None = None
     answer: bool = False
+
+    def key_option(self) -> str | None:
+        """None when `headers` name the group."""
+        return None if GROUP_HEADER in self.headers else "group"
 
     def check(self) -> None:
         """Raises OptionError for wrong options, without connecting."""
@@ -93,13 +108,22 @@ class StompSender:
         self._context = context
         self._shared = shared
         self._kind, self._name = choose_destination(options.queue, options.topic)
+        self._passing = HeaderFilter(options.pass_headers, context.logger("stomp"), refusal=refusal)
+        context.config_format.note("jms_names", context.name)
+        self._own_names = (
+            JMS_NAMES if context.config_format.applies("jms_names") else {name: name for name in JMS_NAMES}
+        )
 
     async def deliver(self, delivery: Delivery, /) -> Receipt:
         with delivery.exchange.before_sending():
             name = self._destination_name(delivery)
             body = await delivery.body()
-            headers = self._headers(delivery, body)
-            delivery.exchange.request(f'{self._options.url} {self._kind} "{name}"', headers)
+            headers = shown = self._headers(delivery, body)
+            if self._options.pass_headers:
+                passed = self._passing.select(delivery, headers)
+                headers = passed.texts | headers
+                shown = headers | passed.remark
+            delivery.exchange.request(f'{self._options.url} {self._kind} "{name}"', shown)
             client = await self._shared.get()
         headers |= send_headers(client, self._kind, name)
         if self._options.reply_to:
@@ -136,11 +160,12 @@ class StompSender:
         return name
 
     def _headers(self, delivery: Delivery, body: bytes) -> dict[str, str]:
-        options, values = self._options, delivery.values
+        options, values, names = self._options, delivery.values, self._own_names
         expires = options.expiration and round((self._context.clock.now() + options.expiration) * 1000)
         optional = {
-            "esb-replay": "1" if delivery.replayed else "",
-            "esb-probe": delivery.probe,
+            names["esb-replay"]: "1" if delivery.replayed else "",
+            names["esb-probe"]: delivery.probe,
+            GROUP_HEADER: values.get("group", options.group),
             "type": values.get("type", options.type),
             "correlation-id": values.get("correlation_id", options.correlation_id),
             "priority": "" if options.priority is None else str(options.priority),
@@ -148,13 +173,24 @@ class StompSender:
         }
         return {
             **delivery.trace_headers,
+            **packing_headers(delivery, body, self._context),
             **{name: values.get(f"headers.{name}", text) for name, text in options.headers.items()},
             **{name: value for name, value in optional.items() if value},
-            **dict.fromkeys((ID_HEADER, self._context.id_header or ID_HEADER), delivery.id),
-            "esb-hops": str(delivery.hops + 1),
+            **dict.fromkeys((names[ID_HEADER], self._context.id_header or names[ID_HEADER]), delivery.id),
+            names["esb-hops"]: str(delivery.hops + 1),
             "persistent": "true" if options.persistent else "false",
             **body_headers(options.message_type, body, delivery.media_type),
         }
+
+
+def refusal(header: PassedHeader) -> str:
+    """The reason why a header is not sent; "" when it is."""
+    name = header.name
+    if name == "priority":
+        return "" if len(header.text) == 1 and header.text in "0123456789" else "JMS has the priorities 0 to 9"
+    if (name in _RESERVED_HEADERS and name not in ("correlation-id", "type")) or _BROKER_HEADERS.match(name):
+        return "the name has a meaning for the broker"
+    return "STOMP takes no NUL, and no empty name" if not name or "\0" in name + header.text else ""
 
 
 def _read_reply(frame: Frame) -> Receipt:
@@ -192,6 +228,8 @@ TARGET = Component(
     open=_open,
     trusted=True,
     check=StompTarget.check,
+    order_by=lambda options: options.group,
+    key_option=StompTarget.key_option,
     probe=probe,
     idempotent="yes",
     sample=Sample(

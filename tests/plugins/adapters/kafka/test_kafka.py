@@ -23,7 +23,7 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from esb_plugins.adapters.kafka import member, partitions
+from esb_plugins.adapters.kafka import member, partitions, pattern
 from esb_plugins.adapters.kafka.options import KafkaSource
 from esb_plugins.adapters.kafka.records import to_incoming
 from esb_plugins.adapters.kafka.source import SOURCE
@@ -31,6 +31,7 @@ from esb_plugins.adapters.kafka.target import TARGET
 from support.amqp_bus import BEGIN, running
 from support.bus_process import ESB, BusProcess, typed
 from support.nodes import node
+from support.plugin_context import FakeServices, make_context, options_of
 from support.ports import free_port
 from support.servers.kafka import PASSWORD, USER, Kafka
 from support.servers.rabbit import Rabbit
@@ -465,6 +466,59 @@ async def test_keys_headers_and_tombstones_pass_from_topic_to_topic_unchanged(ka
     assert [name for name, _ in records[0].headers()[-2:]] == ["delivery-id", "esb-hops"]
 
 
+async def test_topics_are_mirrored_by_a_pattern_with_their_partitions(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pattern, "LIST_INTERVAL_S", 0.1)
+    stem = f"m{time.time_ns()}"
+    sent = [{"key": b"k", "value": b"%d" % number, "partition": number % 3} for number in range(9)]
+
+    async def fill(name: str) -> None:
+        for topic in (f"copy.{stem}.{name}", f"{stem}.{name}"):
+            await thread(kafka.make_topic, topic, 3)
+        await thread(kafka.produce, f"{stem}.{name}", sent)
+
+    async def copied(name: str, count: int) -> list[tuple[int, bytes]]:
+        records = await thread(kafka.read, f"copy.{stem}.{name}", count)
+        return sorted(((item.partition(), item.value()) for item in records), key=lambda pair: pair[0])
+
+    more = 'key = "{source.key}"\npartition = "{source.partition}"\norder_by = "{source.topic}/{source.partition}"'
+    text = target(kafka, "copy.{source.topic}", more) + f'[route.in]\n{source(kafka, f"{stem}.*")}to = "out"\n'
+    expected = sorted(((item["partition"], item["value"]) for item in sent), key=lambda pair: pair[0])
+    await fill("a")
+    async with running(tmp_path, text) as (bus, _):
+        assert await copied("a", 9) == expected
+        await fill("b")
+        assert await copied("b", 9) == expected
+        await until(lambda: health(bus) == "up ")
+    await thread(kafka.produce, f"{stem}.b", [{"value": b"later", "partition": 2}])
+    async with running(tmp_path, text) as (bus, _):
+        assert await copied("b", 10) == [*expected, (2, b"later")]
+        assert (await SOURCE.lag(*source_of(bus))).offsets[f"{stem}.a/1"] == 3
+
+
+async def test_a_partition_that_the_topic_lacks_is_a_dead_letter(kafka: Kafka, tmp_path: Path) -> None:
+    topic = await topic_with(kafka, count=2)
+    async with (
+        running(tmp_path, writer(kafka, topic, "partition = 1")) as (bus, _),
+        TARGET.open(*target_of(bus)) as out,
+    ):
+        assert (await out.deliver(delivery(topic, partition="1"))).note == "partition 1, offset 0"
+        for text, reason in (("2", "has no partition 2, only 0 to 1"), ("-1", "not the number of a partition")):
+            with pytest.raises(Rejected, match=reason):
+                await out.deliver(delivery(topic, partition=text))
+
+
+@pytest.mark.parametrize("content", [None, "no certificate"])
+async def test_an_unusable_ca_file_is_named(tmp_path: Path, content: str | None) -> None:
+    if content is not None:
+        (tmp_path / "our-ca.pem").write_text(content)
+    tls = {"ca": str(tmp_path / "our-ca.pem")}
+    options = options_of(TARGET, brokers=f"127.0.0.1:{free_port()}", topic="a", tls=tls)
+    with pytest.raises(Unavailable, match=r"our-ca\.pem"):
+        await TARGET.probe(options, make_context(FakeServices()))
+
+
 async def test_a_tombstone_passes_the_steps_for_values_and_expressions_see_the_record(
     kafka: Kafka, tmp_path: Path
 ) -> None:
@@ -574,7 +628,13 @@ async def test_source_and_target_log_in_with_a_token_of_oauth2(kafka: Kafka, tmp
     try:
         await web.TCPSite(runner, "127.0.0.1", port).start()
         auth = f'[auth.sso]\noauth2 = "http://127.0.0.1:{port}/token"\nid = "esb"\nsecret = "secret:kafka"\n'
-        await copies_with_login(kafka, tmp_path, kafka.login_address, 'auth = "sso"', SECRETS + auth)
+        await copies_with_login(
+            kafka,
+            tmp_path,
+            kafka.login_address,
+            'auth = "sso", extensions = { logicalCluster = "lkc-1" }',
+            SECRETS + auth,
+        )
     finally:
         await runner.cleanup()
 

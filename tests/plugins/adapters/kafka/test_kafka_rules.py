@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import subprocess
 import sys
 from pathlib import Path
@@ -11,11 +12,9 @@ from confluent_kafka import KafkaError
 from esb_plugins.adapters.kafka.cluster import Faults
 from esb_plugins.adapters.kafka.offsets import Commit, Facts, Mark, Memory, Start, Topic, choose_start, decode_memory
 from esb_plugins.adapters.kafka.records import (
-    header_bytes,
-    header_filter,
     key_bytes,
     message_headers,
-    passed_headers,
+    passed_bytes,
     to_bytes,
     to_text,
 )
@@ -23,7 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.small_configs import HEAD, errors, lint_messages, loaded, written
 
-from esb import Unauthorized
+from esb import Delivery, HeaderFilter, PassedHeader, Unauthorized
 from esb.testing.harness import open_harness
 
 OUT = '[target.out]\nkafka = "127.0.0.1:9"\ntopic = "b"\n'
@@ -35,7 +34,7 @@ TOPIC = Topic("a", "id", 2)
     ("old", "new", "error"),
     [
         ('topic = "b"', 'topic = "b c"', '"b c" is not the name of a topic'),
-        ('topic = "a"', 'topic = "a*"', '"a*" is not the name of a topic'),
+        ('topic = "a"', 'topic = "a?"', '"a?" is not the name of a topic'),
         ('"127.0.0.1:9"\n', '"127.0.0.1:9,other"\n', '"other" is not an address'),
         ('"127.0.0.1:9"\n', '"kafka://other:9"\n', 'for example "kafka.example.org:9092"'),
         ('"g"', '"g", start = "soon"', '"soon" is not a valid start'),
@@ -103,15 +102,19 @@ def test_a_text_that_only_looks_encoded_is_written_as_it_is() -> None:
     assert list(map(key_bytes, texts)) == [text.encode() for text in texts]
 
 
+def passed(headers, *patterns):
+    delivery = Delivery(id="d", message_id="m", route="r", target="t", headers=headers)
+    return HeaderFilter(patterns, logging.getLogger(), repeats=True).select(delivery).headers
+
+
 @given(st.lists(st.tuples(st.text("aA#1\n", max_size=3), st.none() | st.binary(max_size=3)), max_size=6))
 def test_any_headers_come_back_with_their_names_and_in_their_order(pairs: list[tuple[str, bytes | None]]) -> None:
-    passed = passed_headers(message_headers(pairs), header_filter(["*"]))
-    assert [(name, header_bytes(text)) for name, text in passed] == pairs
+    assert [(item.name, passed_bytes(item)) for item in passed(message_headers(pairs), "*")] == pairs
 
 
 def test_a_sender_cannot_rename_a_header_so_that_it_passes() -> None:
     headers = {"cookie": "x", "ce_id": "1", "esb-hops": "1", "kafka-header-names": '{"cookie": "ce_type"}'}
-    assert passed_headers(headers, header_filter(["CE_*", "esb-*"])) == [("ce_id", "1")]
+    assert passed(headers, "CE_*", "esb-*") == [PassedHeader("ce_id", "1")]
 
 
 def test_a_login_that_a_lost_connection_has_ended_is_not_refused() -> None:
@@ -147,8 +150,13 @@ def test_an_own_offset_keeps_its_generation_and_any_other_gets_a_new_one() -> No
 
 
 def test_an_offset_of_an_earlier_topic_of_the_name_is_not_used() -> None:
-    assert start_of(mark(50, topic_id="earlier")) == Start(mark(10, "0"))
-    assert start_of(None, Memory("g", "a", "earlier"), 50) == Start(mark(10, "0"))
+    for start in (start_of(mark(50, topic_id="earlier")), start_of(None, Memory("g", "a", "earlier"), 50)):
+        assert (start.mark, start.place, start.notice[:4]) == (mark(10, "0"), None, "D552")
+
+
+def test_an_offset_that_a_mirror_has_translated_is_used_with_a_notice() -> None:
+    start = start_of(Commit(40, mark(50, topic_id="original").encode()))
+    assert (start.mark, start.notice[:4]) == (mark(40, "new"), "D552")
 
 
 def test_the_positions_of_another_topic_or_group_or_source_are_not_used() -> None:

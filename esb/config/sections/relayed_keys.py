@@ -1,0 +1,91 @@
+"""Gives a target for a broker the key that its messages had at their source."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
+from esb.config.route_graph import RouteGraph
+from esb.config.sections.targets import DEFAULT_PARTITIONS
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+from esb.message.config_format import ConfigFormat
+from esb.plugin.option_types import Template
+
+
+def with_relayed_keys(config: Config, diagnostics: Diagnostics) -> Config:
+    """The configuration in which each target that names no key has that of its sources. In format 1, and for a batch,
+    there is a warning instead."""
+    targets = dict(config.targets)
+    for name, target in config.targets.items():
+        option = target.component.key_option and target.component.key_option(target.options)
+        if not option or getattr(target.options, option) is not None:
+            continue
+        routes = _routes_before(config, name)
+        if not (expressions := _key_expressions(config, routes)):
+            continue
+        if target.batch is None and ConfigFormat(config.format).applies("relayed_keys"):
+            targets[name] = _with_key(target, option, expressions, is_ordered=_may_have_order(config, routes, name))
+        else:
+            message = f'target "{name}" has no {option}, so its messages lose the key and the order of their source'
+            hint = (
+                f"write {option} = '{{{_plain(expressions[0])}}}' to keep them"
+                if target.batch is None
+                else "remove batch"
+            )
+            diagnostics.warn(target.place, "W550", message, f'{hint}, or {option} = "" for no key', key=True)
+    return replace(config, targets=targets)
+
+
+def _plain(expression: str) -> str:
+    """The field that a guarded expression reads, as a person would write it."""
+    found = re.search(r"source\.\?(\w+)", expression)
+    return expression if found is None else f"source.{found[1]}"
+
+
+def _routes_before(config: Config, name: str) -> list[RouteSpec]:
+    """The routes whose messages reach the target with their `source`."""
+    names = {name, *(group.name for group in config.targets.values() if name in group.members)}
+    ends = [
+        route.name
+        for route in config.routes.values()
+        if any(to.target in names for to in route.recipients)
+        or any(names.intersection(step.target_names) for step in steps_before_delivery(route, config.targets))
+    ]
+    feeding = RouteGraph(config.routes, ("handover", "call", "topic")).feeding(ends)
+    return [route for route in config.routes.values() if route.name in feeding]
+
+
+def _key_expressions(config: Config, routes: Sequence[RouteSpec]) -> list[str]:
+    """A key from a step comes before one from a source. The order does not depend on that of the routes: a waiting
+    delivery has its value under the text of the expression."""
+    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    sources = [source for route in routes for source in route.sources]
+    return list(dict.fromkeys([*_keys_of(steps), *_keys_of(sources)]))
+
+
+def _keys_of(specs: Sequence[ComponentSpec]) -> list[str]:
+    return sorted(filter(None, (spec.component.key and spec.component.key(spec.options) for spec in specs)))
+
+
+def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> bool:
+    """A group has the order for its members, and a routing slip for its stops. A delay changes the order anyway."""
+    recipients = [to for route in routes for to in route.recipients if to.target == name]
+    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    return not (
+        any(name in group.members for group in config.targets.values())
+        or any(to.choice is not None and to.choice.slip for to in recipients)
+        or any(step.effect.timing == "delays" for step in steps)
+    )
+
+
+def _with_key(target: TargetSpec, option: str, expressions: Sequence[str], *, is_ordered: bool) -> TargetSpec:
+    """The first expression with a value gives the key."""
+    key = Template("{" + "".join(f'({text}) != "" ? ({text}) : ' for text in expressions[:-1]) + expressions[-1] + "}")
+    target = replace(target, options=replace(target.options, **{option: key}))
+    if not is_ordered or target.is_unordered or target.order_by is not None:
+        return target
+    return replace(target, order_by=key, has_default_order=True, partitions=target.partitions or DEFAULT_PARTITIONS)
