@@ -262,7 +262,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     ),
     "stomp_without_body": Difference(
         "Defaults",
-        "a JMS message with headers and without a body at a `stomp` source without `accept_empty`",
+        "a JMS message with headers and without a body, at a `stomp` source or as a reply, without `accept_empty`",
         "an empty message; the content of an ObjectMessage may be lost",
         "it stays at the broker",
     ),

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final, Literal
 
-from esb_plugins.adapters.broker_headers import media_type_of_text, valid_media_type
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.client import Client
 from esb_plugins.adapters.stomp.frames import Frame
@@ -57,6 +56,7 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     heartbeat: Duration = Duration(30)
     max_body: Size = Size(100_000_000)
     message_type: MessageType = "bytes"
+    accept_empty: bool | None = None
 
     @property
     def address(self) -> str:
@@ -180,12 +180,6 @@ def body_headers(message_type: MessageType, body: bytes, media_type: str) -> dic
     if not is_text:
         raise Rejected('the body is not UTF-8 without NUL, as message_type = "text" needs it', code="D942")
     return headers
-
-
-def media_type_of(frame: Frame) -> str:
-    """A frame without a length is a TextMessage."""
-    text = frame.headers.get("content-type", "")
-    return valid_media_type(text) if "content-length" in frame.headers else media_type_of_text(text, frame.body)
 
 
 def ack_id(client: Client, frame: Frame) -> str:

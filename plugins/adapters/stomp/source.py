@@ -34,7 +34,15 @@ from esb_plugins.adapters.stomp.broker import (
     subscribe_headers,
 )
 from esb_plugins.adapters.stomp.client import Client
-from esb_plugins.adapters.stomp.content import CONVERSION, NO_BODY, Unreadable, find_media_type, lacks_body, restore
+from esb_plugins.adapters.stomp.content import (
+    CONVERSION,
+    NO_BODY,
+    WITHOUT_BODY,
+    Unreadable,
+    find_media_type,
+    lacks_body,
+    restore,
+)
 from esb_plugins.adapters.stomp.frames import Frame, is_classic
 from esb_plugins.adapters.stomp.held import Checkpoint, Conversion, HeldMessages
 from esb_plugins.adapters.stomp.peers import source_peer
@@ -71,7 +79,6 @@ _PROTOCOL_HEADERS: Final = frozenset(
         "receipt", "redelivered", "subscription", "timestamp",
     }
 )  # fmt: skip
-_EMPTY: Final = "stomp_without_body"
 _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
 _OWN_NAMES: Final = {jms: own for own, jms in JMS_NAMES.items()}
@@ -160,7 +167,6 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
     selector: str | None = None
     prefetch: int = 500
     lag: bool = False
-    accept_empty: bool | None = None
 
     @property
     def label(self) -> str:
@@ -298,8 +304,9 @@ class StompSession(BrokerSession[Frame]):
             else:
                 self._has_conversion_failed = True
             raise Unreadable("has no body, and the broker closes the connection when it is asked to convert objects")
-        if options.accept_empty is None and _has_own_headers(frame) and not self._context.config_format.applies(_EMPTY):
-            self._context.config_format.note(_EMPTY, options.queue or options.topic or "")
+        config_format = self._context.config_format
+        if options.accept_empty is None and _has_own_headers(frame) and not config_format.applies(WITHOUT_BODY):
+            config_format.note(WITHOUT_BODY, options.queue or options.topic or "")
         elif not options.accept_empty:
             raise Unreadable(NO_BODY)
 

@@ -20,25 +20,23 @@ from esb_plugins.adapters.stomp.broker import (
     choose_destination,
     destination,
     is_artemis,
-    media_type_of,
     probe,
     send_headers,
     shared_client,
-    subscribe_headers,
 )
 from esb_plugins.adapters.stomp.client import Client
+from esb_plugins.adapters.stomp.content import find_media_type
 from esb_plugins.adapters.stomp.frames import Frame
 from esb_plugins.adapters.stomp.peers import target_peer
+from esb_plugins.adapters.stomp.replies import receive_reply, subscribe_to_reply
 
 from esb import (
     Component,
     Context,
     Delivery,
-    DeliveryError,
     Duration,
     HeaderFilter,
     Location,
-    MaybeSent,
     OptionError,
     PassedHeader,
     Reach,
@@ -136,21 +134,15 @@ class StompSender:
         return Receipt(note=f'receipt for {self._kind} "{name}"')
 
     async def _request(self, client: Client, delivery: Delivery, headers: dict[str, str], body: bytes) -> Receipt:
-        """The selector lets workers and nodes share the queue of replies. A request has no duplicate id: the broker
-        would drop the repeat of one whose reply was lost."""
-        selector = "JMSCorrelationID = '" + delivery.id.replace("'", "''") + "'"
-        replies = subscribe_headers(client, "queue", self._options.reply_to or "")
+        """A request has no duplicate id: the broker would drop the repeat of one whose reply was lost."""
         with delivery.exchange.before_sending():
-            subscription = await client.subscribe({**replies, "ack": "auto", "selector": selector})
+            subscription = await subscribe_to_reply(client, self._options.reply_to or "", delivery.id)
         try:
             await client.send({**headers, "correlation-id": delivery.id}, body)
-            try:
-                [frame] = await client.receive(subscription, 1)
-            except DeliveryError as error:
-                raise MaybeSent(f"{error}, before the reply", code="D484") from error
+            frame = await receive_reply(client, subscription, self._options, self._context)
         finally:
             client.unsubscribe(subscription)
-        return _read_reply(frame)
+        return _read_reply(frame, find_media_type(frame, client.server) or "application/octet-stream")
 
     def _destination_name(self, delivery: Delivery) -> str:
         """Raises Rejected for a value of the message that would be more than a part of one name."""
@@ -193,11 +185,9 @@ def refusal(header: PassedHeader) -> str:
     return "STOMP takes no NUL, and no empty name" if not name or "\0" in name + header.text else ""
 
 
-def _read_reply(frame: Frame) -> Receipt:
-    """Raises Rejected when another esb replies with a failure, and MaybeSent for a reply that is too large."""
-    if frame.is_too_large:
-        raise MaybeSent("the reply is larger than max_body", is_answered=True)
-    text, media_type = frame.headers.get(STATUS_HEADER, ""), media_type_of(frame) or "application/octet-stream"
+def _read_reply(frame: Frame, media_type: str) -> Receipt:
+    """Raises Rejected when another esb replies with a failure."""
+    text = frame.headers.get(STATUS_HEADER, "")
     status = int(text) if re.fullmatch("[2-5][0-9][0-9]", text) else 200
     if status >= 400:
         raise Rejected(f"the reply has the status {status}", evidence=frame.body, answer_type=media_type)

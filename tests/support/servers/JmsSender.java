@@ -27,6 +27,7 @@ public class JmsSender {
         send("xml-text", session.createTextMessage(xml.formatted("windows-1251", "Müller")));
         send("xml-bytes", bytes(xml.formatted("ISO-8859-1", "Jäger").getBytes(StandardCharsets.ISO_8859_1)));
         send("xml-bytes-like-utf-8", bytes(xml.formatted("ISO-8859-1", "Ã¼").getBytes(StandardCharsets.ISO_8859_1)));
+        send("reply-xml", session.createTextMessage(xml.formatted("windows-1251", "Müller")));
         send("nul", session.createTextMessage("\0\0 0042 ACME\0DE 12500\0 EUR\0"));
         send("nul-lf", session.createTextMessage("first\0\nSECOND\0\nthird\n"));
         send("emoji", session.createTextMessage("ok \uD83D\uDE00"));
@@ -44,6 +45,8 @@ public class JmsSender {
             stream.writeString("rest");
             send("stream-" + first.getClass().getSimpleName().toLowerCase(), stream);
         }
+        send("reply-map", map(2, "007"));
+        send("reply-object", session.createObjectMessage("A-4711"));
         Message signal = session.createMessage();
         signal.setStringProperty("event", "closed");
         send("signal", signal);
@@ -63,6 +66,7 @@ public class JmsSender {
 
     static void send(String kind, Message message) throws JMSException {
         MessageProducer producer = session.createProducer(session.createQueue("jms." + kind));
+        message.setJMSCorrelationID(kind.startsWith("reply") ? "request" : null);
         producer.send(message);
         producer.send(session.createTextMessage("behind"));
     }

@@ -12,7 +12,7 @@ from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import until
 
-from esb import ContentType, Delivery
+from esb import ContentType, Delivery, MaybeSent
 from esb.message.config_format import ConfigFormat
 
 pytestmark = pytest.mark.timeout(600)
@@ -139,6 +139,32 @@ async def test_an_empty_message_of_another_bus_is_taken(server, services, messag
         for body in (b"", b"behind"):
             await target.deliver(Delivery(id=f"d{len(body)}", message_id="m", route="r", target="t", content=body))
     assert [message.body for message in await read(server, services, kind)] == [b""]
+
+
+async def ask(server, services, kind):
+    given = options(TARGET, server, "requests", reply_to=f"jms.{kind}", answer=True)
+    async with TARGET.open(given, make_context(services, config_format=ConfigFormat(2))) as target:
+        request = Delivery(id="request", message_id="m", route="r", target="t", content=b"?")
+        return (await target.deliver(request)).reply
+
+
+@BOTH
+async def test_a_reply_that_is_a_text_is_utf_8_and_is_acknowledged(server, services):
+    assert (await ask(server, services, "reply-xml")).media_type == "application/xml; charset=utf-8"
+    assert await read(server, services, "reply-xml") == []
+
+
+@ON_CLASSIC
+async def test_classic_sends_a_reply_that_is_a_map_with_its_content(server, services):
+    assert b"<string>007</string>" in (await ask(server, services, "reply-map")).body
+
+
+@ON_ARTEMIS
+@pytest.mark.parametrize("kind", ["reply-map", "reply-object"])
+async def test_a_reply_without_its_content_stays_at_the_broker(server, services, kind):
+    for _ in range(2):
+        with pytest.raises(MaybeSent, match="stays at the broker"):
+            await ask(server, services, kind)
 
 
 @ON_ARTEMIS
