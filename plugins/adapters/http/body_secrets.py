@@ -5,11 +5,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, urlencode
 
 import msgspec
-from esb_plugins.adapters.http.connection import Response
 from esb_plugins.formats.form.writer import URLENCODED
 from msgspec.structs import replace
 
@@ -24,6 +23,9 @@ from esb import (
     SentSecrets,
     Unauthorized,
 )
+
+if TYPE_CHECKING:  # the options of `poll` import this module, also in a bus without a client
+    from esb_plugins.adapters.http.connection import Response
 
 _PATH: Final = re.compile(r"[^.]+(?:\.[^.]+)*")
 _JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw] | None)

@@ -20,6 +20,8 @@ from esb import (
 
 ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
 _VALUE: Final = re.compile(r"\{(?!secret:)")
+_EMPTY_SEGMENT: Final = re.compile(r"/(?=/|$)")
+_PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")
 _DOT_SEGMENT: Final = re.compile(r"/\.\.?(?=[/?#]|$)")
 
 
@@ -35,6 +37,13 @@ def check_path(url: str, template: str) -> None:
     """Raises Rejected when a value has become the segment `.` or `..`: servers read it as a step to another path."""
     if len(_DOT_SEGMENT.findall(url.partition("?")[0])) > len(_DOT_SEGMENT.findall(template)):
         raise Rejected('a value in the path of the URL is "." or ".."', code="D442")
+
+
+def check_filled(url: str, template: str) -> None:
+    """Raises Rejected when a value has left a segment of the path empty. The bus checks this for targets."""
+    template = _PLACEHOLDER.sub("value", template)
+    if len(_EMPTY_SEGMENT.findall(url.partition("?")[0])) > len(_EMPTY_SEGMENT.findall(template.partition("?")[0])):
+        raise Rejected("a value in the path of the URL is empty", code="D442")
 
 
 def check_host(url: str, hosts: tuple[str, ...]) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 import msgspec
+from esb_plugins.adapters.http.call_url import check_filled
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error, format_of, media_type_of
 from esb_plugins.adapters.http.paging import Progress, next_address, parse_response, source_message_ids
@@ -307,6 +308,8 @@ class HttpPoller:
     def _first_url(self, scope: Mapping[str, Any]) -> str:
         """Returns the address of the first page."""
         url = str(self._url.fill(scope, "url")).partition(" ")[2].strip()
+        if "" not in self._options.start.values():  # otherwise the first poll has such a path too
+            check_filled(url, self._options.poll)
         return url if self._options.first is None else self._requests.address(url, self._options.first)
 
     async def _request_page(self, url: str, scope: Mapping[str, Any], *, conditional: bool) -> Response | None:

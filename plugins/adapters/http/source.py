@@ -11,7 +11,9 @@ from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.peers import source_peer
 from esb_plugins.adapters.http.router import parse_pattern
 
-from esb import Component, Context, OptionError, Sample, Source
+from esb import Component, Context, OptionError, Sample, Source, Trait
+
+_TRAITS: Final[list[Trait]] = ["callers", "reply headers"]
 
 
 def check_options(options: HttpSource) -> None:
@@ -87,7 +89,7 @@ SOURCE: Final = Component(
     source_fields=source_fields,
     open=open_source,
     trusted=True,
-    traits=lambda options: ["callers", "reply headers", *(["guarded"] if options.verify else [])],
+    traits=lambda options: _TRAITS if options.verify is None else [*_TRAITS, "guarded"],
     check=check_options,
     exclusive_names=exclusive_names,
     answers=True,

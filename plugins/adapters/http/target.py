@@ -37,6 +37,7 @@ from esb import (
     Component,
     Context,
     Delivery,
+    HeaderFilter,
     Reach,
     Receipt,
     Remote,
@@ -64,7 +65,7 @@ class HttpCaller:
         redirects: Redirects | None = None,
     ) -> None:
         self._redirects = redirects
-        self._passing = header_filter(options.pass_headers, context)
+        self._passing = header_filter(options.pass_headers, context) or None
         fields = () if options.upload is None else options.upload.fields.values()
         self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
         """Whether a redirect must not take the body to another server."""
@@ -120,7 +121,7 @@ class HttpCaller:
             seconds -= took
         has_body = method not in BODILESS
         body, size = await self._body(delivery, headers) if has_body else (b"", 0)
-        remark = self._pass_on(delivery, headers) if self._passing else None
+        remark = None if self._passing is None else _pass_on(self._passing, delivery, headers)
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
         deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
@@ -164,13 +165,6 @@ class HttpCaller:
             headers["Content-Encoding"] = coding
         elif coding:
             self._context.config_format.note("packed_request", self._context.name)
-
-    def _pass_on(self, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
-        """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
-        hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
-        passed = self._passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
-        headers |= passed.texts
-        return passed.remark
 
     def _received(self, response: Response, delivery: Delivery) -> Response:
         """Records the response, and returns it without the secrets of its request."""
@@ -255,6 +249,14 @@ class HttpCaller:
         summary = f"{root[0]} takes connections, and answered {response.status} to {method}"
         is_proof = outcome == "delivered" and method == "HEAD"
         return is_proof, summary if is_proof else f"{summary}, which does not test the login"
+
+
+def _pass_on(passing: HeaderFilter, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
+    """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
+    hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
+    passed = passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
+    headers |= passed.texts
+    return passed.remark
 
 
 async def _follow(redirects: Redirects, call: Call, response: Response, delivery: Delivery) -> Response:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import shutil
 
 import pytest
 from esb_plugins.adapters.http.target import TARGET
@@ -10,6 +11,7 @@ from support.api_bus import api_bus
 from support.http_peer import answer, peer
 from support.plugin_context import FakeServices, make_context, options_of
 from support.small_configs import BEGIN, found
+from support.soap_server import FOLDER, ORDER, PLACED, envelope
 from support.waiting import until
 
 from esb import Delivery
@@ -97,3 +99,23 @@ async def test_a_request_that_lacks_a_value_of_the_replys_headers_is_not_stored(
 )
 def test_headers_that_a_reply_cannot_have_are_refused(lines, reason):
     assert any(reason in problem.message for problem in found(f'{BEGIN}[route.r]\nto = ["erp"]\n{lines}'))
+
+
+async def test_a_soap_response_has_the_headers_of_its_step_and_its_source(tmp_path):
+    shutil.copytree(FOLDER / "contracts", tmp_path / "contracts")
+    text = f"""{OUT}
+do = [{{ template = "xml", text = '{PLACED}' }}, {{ reply = "{{body}}", headers = {{ X-Step = "1" }} }}]
+[route.r.from]
+soap = "contracts/orders.wsdl"
+reply = {{ from = "route:r", headers = {{ X-Operation = "{{source.operation}}" }} }}"""
+    async with api_bus(tmp_path, text) as bus:
+        status, headers, _ = await bus.post(envelope(ORDER).decode(), "/orders", content_type="text/xml")
+    assert (status, headers["x-step"], headers["x-operation"]) == (200, "1", "PlaceOrder")
+
+
+async def test_a_poll_does_not_ask_for_a_path_that_its_state_has_left_empty(tmp_path):
+    async with peer(answer(200, '{"id": ""}')) as there:
+        source = f'poll = "GET {there.url("/after/{state.id}")}", every = "10ms", start = {{ id = "1" }}'
+        async with api_bus(tmp_path, f'{OUT}from = {{ {source}, state = {{ id = "body.id" }} }}') as bus:
+            await until(lambda: "D442" in repr(bus.bus.services.healths))
+    assert [seen.line for seen in there.seen] == ["GET /after/1 HTTP/1.1"]
