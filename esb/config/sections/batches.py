@@ -119,8 +119,10 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
         hint = "call a target without batch"
         if any(source.reply.kind == "from" and source.reply.target == target.name for source in route.sources):
             yield f"the senders of {route.name} get its response", hint
-        is_called = any(target.name in step.callees for step in steps_before_delivery(route, config.targets))
-        if is_called and target.batch is not None and target.batch.results is None:
+        callers = [step for step in steps_before_delivery(route, config.targets) if target.name in step.callees]
+        if any(step.effect.undoes for step in callers):  # without its result it would not know what to undo
+            yield f"a step of {route.name} calls it, and undoes its requests", hint
+        elif callers and target.batch is not None and target.batch.results is None:
             hint = f"write results = 'reply' in batch, so that each message gets its own result, or {hint}"
             yield f"a step of {route.name} calls it", hint
 

@@ -109,6 +109,12 @@ def test_the_check_refuses(tmp_path, batch, text):
     assert text in " ".join(f"{problem.message} {problem.hint}" for problem in problems)
 
 
+def test_a_saga_cannot_call_a_target_with_a_batch(tmp_path):
+    text = config_text("results = 'reply'") + 'do = [{ saga = [{ ask = "erp" }] }]'
+    _, problems = load_with_problems(write_config(tmp_path, text, {}), load_plugins(), {})
+    assert "E640" in [problem.code for problem in problems]
+
+
 ENRICH = """do = [{ read = "json" }, { enrich = "erp", with = "{body.n}", into = "body.found", miss = "error" }]
 to = ["out"]
 [target.out]
