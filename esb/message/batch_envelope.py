@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from typing import Final
-from xml.parsers import expat
 
 import msgspec
 from msgspec import Struct
@@ -41,8 +40,8 @@ class BatchEnvelope(Struct, frozen=True):
                 raise ValueError("it is sent in UTF-8, and declares another encoding")
             else:
                 _check_xml(head + foot)
-        except (msgspec.DecodeError, expat.ExpatError) as error:
-            raise ValueError(f"it is not {'XML' if is_xml else 'JSON'}: {error}") from None
+        except msgspec.DecodeError as error:
+            raise ValueError(f"it is not JSON: {error}") from None
         return BatchEnvelope(is_xml, head, foot)
 
 
@@ -56,15 +55,21 @@ def xml_element(body: bytes, media_type: str) -> bytes:
         found = _DECLARATION.match(text)
         element = text[found.end() if found else 0 :].strip().encode()
         _check_xml(element)
-    except (DecodeError, LookupError, expat.ExpatError) as error:
+    except (DecodeError, LookupError) as error:
         raise ValueError(str(error)) from None
     return element
 
 
 def _check_xml(document: bytes) -> None:
+    """Raises ValueError."""
+    from xml.parsers import expat
+
     def refuse(*_: object) -> None:
         raise ValueError("it has a DOCTYPE")
 
     parser = expat.ParserCreate("utf-8")
     parser.StartDoctypeDeclHandler = refuse
-    parser.Parse(document, True)
+    try:
+        parser.Parse(document, True)
+    except expat.ExpatError as error:
+        raise ValueError(f"it is not XML: {error}") from None

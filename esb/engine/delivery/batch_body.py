@@ -107,7 +107,7 @@ class _Enclosed:
             try:
                 content = b"\n".join(map(xml_element, bodies, (item.media_type for item in deliveries)))
             except ValueError as error:
-                raise Rejected(f"a body of the batch is no XML element: {error}", code="D640") from error
+                raise Rejected(f"a body of the batch does not fit into the envelope: {error}", code="D640") from error
         media_type = "application/xml" if envelope.is_xml else "application/json"
         return Joined(envelope.head + content + envelope.foot, media_type)
 

@@ -22,6 +22,7 @@ from esb.engine.staged.store.stages import OpenMessage, Progress, Stage
 from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody, NewMessage
 from esb.errors import DecodeError, MessageError
+from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import FURTHER_KEY
 from esb.message.message import Decoded, Headers, Message, hops_of
 from esb.plugin.codecs import Codec, HeadedCodec
@@ -100,7 +101,7 @@ def hold_partial_response(planner: Planner, row: OpenMessage, message: Message, 
     """Quarantines a new response that is only one page of a list. Format 1 warns. A released one goes on."""
     if FURTHER_KEY not in row.source or row.trace:
         return None
-    target, format = row.source["target"], planner.route.format
+    target, format = row.source["target"], planner.route.format or ConfigFormat()
     if not format.applies("further pages"):
         format.note("further pages", target)
         return None

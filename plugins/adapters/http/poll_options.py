@@ -7,7 +7,6 @@ from datetime import UTC
 from typing import Final, Literal
 
 from esb_plugins.adapters.http.address import parse_origin
-from esb_plugins.adapters.http.body_secrets import check_fields
 from esb_plugins.adapters.http.poll_window import WindowOptions, first_window
 from esb_plugins.steps.page_numbers import page_number
 from esb_plugins.steps.paging import check_paging, page_field
@@ -96,7 +95,10 @@ def check_options(options: HttpPoll) -> None:
 
 
 def _check_body(options: HttpPoll) -> None:
-    check_fields(options.secrets)
+    if options.secrets:
+        from esb_plugins.adapters.http.body_secrets import check_fields  # loads the client
+
+        check_fields(options.secrets)
     if (options.body is not None or options.secrets) and not options.is_post:
         raise OptionError("body" if options.body else "secrets", "a GET has no body", 'write poll = "POST https://..."')
     if options.body is None and page_field(options) is not None:

@@ -16,6 +16,8 @@ from support.waiting import until
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
+from esb.dry_run.replan import open_replanner
+from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
@@ -206,6 +208,16 @@ async def test_after_a_stop_the_step_goes_on_with_the_next_page(tmp_path):
             await bus.advance(60)
             assert lists(bus) == [ROWS]
     assert [request.query.get("at") for request in api.requests] == [None, "2", "4", "4"]
+
+
+async def test_a_dry_run_uses_the_stored_response_of_each_page():
+    async with asking(by_link, f'{enrich(LINK)}, {{ write = "json" }}') as (bus, api, uid):
+        store = bus.bus.store
+        (row,) = await store.query(lambda db: db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone())
+        (message,) = await store.read(stored_messages, [row], store.bodies.file)
+        async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as replanner:
+            assert json.loads(replanner.plan(message).deliveries[0].body.data)["all"] == ROWS
+        assert len(api.requests) == 3
 
 
 USERS = {
