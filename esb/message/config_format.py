@@ -253,6 +253,10 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "`esb-delivery-id`, `esb-hops`",
         "`esb_delivery_id`, `esb_hops`",
     ),
+    # -- logins
+    "capitals of a person": Difference(
+        "Logins", "`Ann@sso` at the provider, and `ann@sso` in `editors` or `approvers`", "two people", "one person"
+    ),
     # -- defaults
     "packed_request": Difference(
         "Defaults",

@@ -178,7 +178,8 @@ class LoginCheck:
 
     def admit(self, provider: str, answer: Answer, address: str) -> Login:
         """The login of a person whom a provider has accepted. Raises NoGroup."""
-        accounts, user = self.accounts(), f"{answer.text}@{provider}"
+        accounts = self.accounts()
+        user = accounts.name_person(provider, answer.text)
         if provider not in accounts.providers or not accounts.find_groups(provider, answer.groups):
             self.refuse(address, f"none of the person's {len(answer.groups)} groups has a [group.NAME]", user)
             raise NoGroup(f"{user} is in no group that has rights here")

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from esb.auth.auths import OpenIdLogin
 from esb.config.credentials import hash_key
 from esb.config.model import Config, GroupSpec, UserSpec
+from esb.config.person_names import comparable_person, has_typed_names, ignores_capitals
 from esb.engine.bus import Bus
 from esb.errors import Busy, NoCredentials, Unauthorized
 from esb.network.callers.directory import comparable_dn
@@ -24,6 +25,7 @@ class Provider(Struct, frozen=True):
 
     kind: str
     settings_hash: str
+    ignores_capitals: bool = False
 
 
 class Accounts(Struct, frozen=True):
@@ -34,6 +36,11 @@ class Accounts(Struct, frozen=True):
     providers: Mapping[str, Provider] = {}
     page_url: str = ""
 
+    def name_person(self, provider: str, name: str) -> str:
+        """The name under which a person of a provider acts."""
+        ignores = provider in self.providers and self.providers[provider].ignores_capitals
+        return f"{comparable_person(name) if ignores else name}@{provider}"
+
     def find_groups(self, provider: str, names: Collection[str]) -> list[GroupSpec]:
         """The sections for these groups of a provider."""
         spell = comparable_dn if self.providers[provider].kind == "ldap" else str
@@ -43,7 +50,12 @@ class Accounts(Struct, frozen=True):
 
 def read_accounts(config: Config) -> Accounts:
     specs = [config.auth[group.auth] for group in config.groups.values()]
-    providers = {spec.name: Provider(spec.kind, hash_key(repr(replace(spec, place=())))) for spec in specs}
+    providers = {
+        spec.name: Provider(
+            spec.kind, hash_key(repr((config.format, replace(spec, place=())))), ignores_capitals(config, spec.name)
+        )
+        for spec in specs
+    }
     return Accounts(config.users, config.groups, providers, config.bus.page_url.rstrip("/"))
 
 
@@ -73,12 +85,13 @@ async def ask_provider(bus: Bus, question: Question) -> Answer:
     auth = bus.services.auths.get(question.provider)
     try:
         if auth is not None and question.attempt is None:
-            return _accept(await auth.authenticate(question.credentials))
+            return _accept(bus, question.provider, await auth.authenticate(question.credentials))
         if not isinstance(auth, OpenIdLogin) or question.attempt is None:
             return Answer("refused", "the configuration no longer has this provider")
         if question.code is None:
             return Answer("accepted", await auth.client.begin(question.attempt))
-        return _accept(await auth.client.finish(question.attempt, question.code, question.issuer))
+        person = await auth.client.finish(question.attempt, question.code, question.issuer)
+        return _accept(bus, question.provider, person)
     except NoCredentials:
         return Answer("not asked")
     except Unauthorized as error:
@@ -87,8 +100,10 @@ async def ask_provider(bus: Bus, question: Question) -> Answer:
         return Answer("unavailable")
 
 
-def _accept(caller: Caller) -> Answer:
+def _accept(bus: Bus, provider: str, caller: Caller) -> Answer:
     """Some providers send a single group without a list."""
+    if caller.id != comparable_person(caller.id) and has_typed_names(bus.config, provider):
+        bus.services.format.note("capitals of a person", f"auth.{provider}")
     groups = caller.claims.get("groups")
     listed = groups if isinstance(groups, list) else [groups]
     return Answer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)))

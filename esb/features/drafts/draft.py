@@ -12,6 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import DraftOutdated, NotFound
 from esb.admin.request_types import OnBehalf
 from esb.config.model import Config
+from esb.config.person_names import is_among, listed_people
 from esb.features.drafts import queries
 from esb.features.drafts.requests import DraftRequest
 
@@ -53,13 +54,15 @@ def is_admin(caller: OnBehalf) -> bool:
 
 
 def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
-    return template in config.templates and (is_admin(caller) or actor_of(caller) in config.templates[template].editors)
+    spec = config.templates.get(template)
+    return spec is not None and (is_admin(caller) or actor_of(caller) in listed_people(config, spec.editors))
 
 
 def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
     """Approvers do not approve their own submissions."""
     approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
-    return is_admin(caller) or (actor_of(caller) in approvers and actor_of(caller) != draft.author)
+    actor = actor_of(caller)
+    return is_admin(caller) or (actor in listed_people(config, approvers) and not is_among(actor, [draft.author]))
 
 
 def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import Forbidden, check_name
 from esb.admin.request_types import OnBehalf
+from esb.config.person_names import is_among
 from esb.features.drafts.draft import actor_of, is_admin
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.table import Table
@@ -41,7 +42,7 @@ def may_edit(caller: OnBehalf, table: Table) -> bool:
 def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -> bool:
     """The owner of the socket states a name without proof, which is not enough where changes need signatures."""
     is_proven = bool(caller.get("user")) or not table.config.bus.approve
-    return is_proven and actor_of(caller) in table.approvers and actor_of(caller) not in authors
+    return is_proven and actor_of(caller) in table.approvers and not is_among(actor_of(caller), authors)
 
 
 def require_editor(caller: OnBehalf, table: Table) -> None:

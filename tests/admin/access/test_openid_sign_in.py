@@ -19,6 +19,7 @@ from yarl import URL
 
 from esb.cli.client import ApiError, call_http
 from esb.config.loader import load
+from esb.config.person_names import is_among
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
@@ -248,6 +249,28 @@ async def test_a_person_of_a_provider_edits_the_table_that_names_it(tmp_path: Pa
             headers = {"Authorization": f"Bearer {provider.token(**{**ANN, 'preferred_username': name})}"}
             (table,) = (await (await bus.client.get("/tables", headers=headers)).json())["tables"]
             assert table["may_edit"] == (name == "ann")
+
+
+@pytest.mark.parametrize(
+    ("format", "claim", "listed", "name", "may_edit"),
+    [(2, "upn", "Änn", "äNN", True), (1, "upn", "Änn", "äNN", False), (1, "upn", "Änn", "Änn", True),
+     (2, "sub", "Änn", "äNN", False), (2, "sub", "Änn", "Änn", True), (2, "upn", "kim", "\u212aim", False)],
+)  # fmt: skip
+async def test_in_format_2_the_capitals_of_a_typed_name_do_not_count(
+    tmp_path: Path, provider: IdentityProvider, format: int, claim: str, listed: str, name: str, may_edit: bool
+) -> None:
+    text = CONFIG.format(issuer=provider.issuer).replace("esb = 1", f"esb = {format}")
+    text = text.replace('id = "esb"', f'id = "esb"\ncaller_claim = "{claim}"')
+    text += f'[lookup.lands]\ncsv = "lands.csv"\nkey = "code"\neditors = ["{listed}@sso"]'
+    async with open_page_bus(tmp_path, text, {"lookups/lands.csv": "code,name\nDE,Germany\n"}) as bus:
+        provider.now = bus.harness.bus.clock.now
+        headers = {"Authorization": f"Bearer {provider.token(**{**ANN, claim: name})}"}
+        (table,) = (await (await bus.client.get("/tables", headers=headers)).json())["tables"]
+        assert (table["may_edit"], bool(bus.harness.bus.services.format.noted)) == (may_edit, format == 1)
+
+
+def test_another_spelling_of_an_author_is_no_second_person() -> None:
+    assert (is_among("Ann@sso", ["bob", "aNN@sso"]), is_among("ann@sso", ["ann@corp", "ann"])) == (True, False)
 
 
 @pytest.mark.slow

@@ -1,0 +1,38 @@
+"""The names of people, as the journal, `editors` and `approvers` have them: `USER` or `NAME@PROVIDER`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from esb.config.model import Config
+from esb.message.config_format import ConfigFormat
+
+
+def comparable_person(name: str) -> str:
+    """One spelling of a name: capitals do not count. A sign that only turns into a letter, as that for Kelvin does into
+    k, stays: its owner would get the rights of another person."""
+    return "".join(small if (small := letter.lower()).upper() == letter else letter for letter in name)
+
+
+def is_among(name: str, others: Iterable[str]) -> bool:
+    """Whether a person is one of the others in any spelling. A rule that demands a second person asks this."""
+    return comparable_person(name) in map(comparable_person, others)
+
+
+def has_typed_names(config: Config, provider: str) -> bool:
+    """Whether a provider names people by a name that they type. In the id `sub`, capitals count."""
+    spec = config.auth.get(provider)
+    if spec is None or spec.check.caller_claim == "sub":
+        return False
+    return spec.kind in ("ldap", "oidc") or spec.check.caller_claim is not None
+
+
+def ignores_capitals(config: Config, provider: str) -> bool:
+    return has_typed_names(config, provider) and ConfigFormat(config.format).applies("capitals of a person")
+
+
+def listed_people(config: Config, names: Iterable[str]) -> list[str]:
+    """The names of `editors` or `approvers`, spelled as these people are called when they have signed in."""
+    return sorted({
+        comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names
+    })  # fmt: skip
