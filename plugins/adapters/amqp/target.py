@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from functools import lru_cache
 from typing import Final, Literal
 
 from esb_plugins.adapters.amqp.client import (
@@ -30,7 +31,6 @@ from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooL
 from esb_plugins.adapters.broker_headers import ENCODING_HEADER, packing_headers
 from esb_plugins.cloudevents.bindings import AMQP, KNATIVE, to_binary
 from msgspec import Struct
-from msgspec.structs import replace
 from pamqp import commands
 
 from esb import (
@@ -61,7 +61,8 @@ MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 MESSAGE_ERROR_CODES: Final = (403, 404, 406)
 """Reply codes with which a broker closes the channel because of a single message."""
-_PROPERTIES: Final = ("correlation-id", "reply-to", "type", "priority", "expiration", ENCODING_HEADER)
+_PROPERTY_OPTIONS: Final = ("correlation_id", "reply_to", "type", "priority", "expiration")
+_PROPERTIES: Final = (*(name.replace("_", "-") for name in _PROPERTY_OPTIONS), ENCODING_HEADER)
 _NO_ATTRIBUTES: Final[Mapping[str, str]] = {}
 
 
@@ -114,6 +115,8 @@ class AmqpPublisher:
         self._retry_connection = SharedConnection(self._open_client)
         self._retry_lock = asyncio.Lock()
         self._last_envelope: Envelope | None = None
+        given = {name: getattr(options, name) for name in _PROPERTY_OPTIONS}
+        self._given: dict[str, str] = {name: text for name, text in given.items() if text is not None}
         self._passing = HeaderFilter(
             options.pass_headers, context.logger("amqp"), refusal=refusal, properties=_PROPERTIES
         )
@@ -211,14 +214,18 @@ class AmqpPublisher:
     ) -> Envelope:
         exchange = delivery.exchange
         key = delivery.values.get("routing_key", self._options.routing_key)
-        own = self._own_headers(delivery, attributes)
-        passed = self._passing.select(delivery, [*own, *packing, "content-type"])
-        headers = {header.name: encode_field(header) for header in passed.headers} | own
-        properties = replace(self._properties(delivery, {**passed.properties, **packing}), headers=headers)
+        shown = self._own_headers(delivery, attributes)
+        if self._options.pass_headers:
+            passed = self._passing.select(delivery, [*shown, *packing, "content-type"])
+            headers = {header.name: encode_field(header) for header in passed.headers} | shown
+            properties = self._properties(delivery, headers, {**passed.properties, **packing})
+            shown = passed.texts | shown | passed.remark
+        else:
+            properties = self._properties(delivery, shown, packing)
         named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
         exchange.request(
             f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"',
-            {**{name: text for name, text in named.items() if text}, **passed.texts, **own, **passed.remark},
+            {**{name: text for name, text in named.items() if text}, **shown},
         )
         where = f'exchange "{self._options.exchange}" with routing key "{key}"'
         header = HeaderPattern(properties)
@@ -241,26 +248,25 @@ class AmqpPublisher:
             headers[self._context.id_header] = delivery.id
         return headers
 
-    def _properties(self, delivery: Delivery, passed: Mapping[str, str]) -> Properties:
+    def _properties(self, delivery: Delivery, headers: Mapping[str, object], passed: Mapping[str, str]) -> Properties:
         """An option wins over a passed property. Raises Rejected."""
-
-        def value(name: str) -> str:
-            option: str | None = getattr(self._options, name)
-            return passed.get(name.replace("_", "-"), "") if option is None else delivery.values.get(name, option)
-
+        values = {**self._given, **delivery.values} if self._given else _NO_ATTRIBUTES
+        if passed:
+            values = {name.replace("-", "_"): text for name, text in passed.items()} | dict(values)
         try:
-            priority, expiration = _priority(value("priority")), _expiration(value("expiration"))
+            priority, expiration = _priority(values.get("priority", "")), _expiration(values.get("expiration", ""))
         except OptionError as error:
             raise Rejected(f"{error.option} {error.problems[0].message}", code="D486") from error
         return Properties(
             content_type=delivery.media_type,
-            content_encoding=passed.get(ENCODING_HEADER, ""),
+            content_encoding=values.get("content_encoding", ""),
+            headers=headers,
             delivery_mode=2 if self._options.persistent else 1,
             priority=priority,
-            correlation_id=value("correlation_id"),
-            reply_to=value("reply_to"),
+            correlation_id=values.get("correlation_id", ""),
+            reply_to=values.get("reply_to", ""),
             expiration=expiration,
-            type=value("type"),
+            type=values.get("type", ""),
         )
 
     @asynccontextmanager
@@ -297,6 +303,7 @@ def _publish_error(error: BaseException, where: str) -> DeliveryError:
     return MaybeSent(f"{where}: {error}, before the confirm", code="D484")
 
 
+@lru_cache(256)
 def _priority(text: str) -> int | None:
     """None for an empty text. Raises OptionError."""
     if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
@@ -304,6 +311,7 @@ def _priority(text: str) -> int | None:
     return int(text) if text else None
 
 
+@lru_cache(256)
 def _expiration(text: str) -> str:
     """The milliseconds of a duration; "" for an empty text. Raises OptionError."""
     try:

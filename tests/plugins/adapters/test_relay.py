@@ -11,14 +11,16 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
+from esb_plugins.adapters.amqp.target import TARGET as AMQP
 from esb_plugins.adapters.memory import acceptors
 from support import amqp_bus
+from support.plugin_context import FakeServices, make_context, options_of
 from support.servers import artemis as artemis_server
 from support.servers.moto import AwsServer
 from support.stomp_peers import other_client
 from support.waiting import until
 
-from esb import ConfigError, Delivery, HeaderFilter, HeaderType, Incoming
+from esb import ConfigError, Delivery, HeaderFilter, HeaderType, Incoming, Rejected
 from esb.config.loader import load, load_with_warnings
 from esb.plugin.registry import load_plugins
 
@@ -221,3 +223,14 @@ def test_mqtt_3_refuses_to_pass_headers(tmp_path):
     out = 'mqtt = "mqtt://b.example.org", topic = "a", version = "3.1.1"'
     with pytest.raises(ConfigError, match=r"MQTT 3\.1\.1 has no headers"):
         load(*relay(tmp_path, 1, '{ memory = "in" }', out, 'pass_headers = ["*"]'))
+
+
+@pytest.mark.parametrize(
+    ("option", "value"), [("priority", "256"), ("priority", "high"), ("expiration", "5"), ("type", "x" * 256)]
+)
+async def test_a_value_that_amqp_has_no_property_for_is_a_dead_letter(broker, option, value):
+    options = options_of(AMQP, url=f"amqp://127.0.0.1:{broker.port}/", routing_key="a", **{option: "{body.x}"})
+    delivery = Delivery(id="d", message_id="m", route="r", target="t", content=b"x", values={option: value})
+    async with AMQP.open(options, make_context(FakeServices())) as opened:
+        with pytest.raises(Rejected, match=option):
+            await opened.deliver(delivery)

@@ -48,3 +48,14 @@ async def test_a_key_is_written_with_its_schema_and_read_again_also_for_a_tombst
             assert await state(bus, invalid.id) == "quarantined"
     assert key_bytes(key) == b"\0\0\0\0\1" + record
     assert (erp.taken[1].headers["id"], erp.taken[1].headers["key"]) == ("1001", key)
+
+
+async def test_the_parts_of_a_split_keep_the_fields_of_the_key(tmp_path: Path) -> None:
+    steps = """{ read = "json" }, { read_key = "json" }, { split = "body.lines" },
+  { set = { "header.id" = 'source.key_fields.id' } }, { write = "json" }"""
+    text = f'[target.erp]\nmemory = "erp"\n[route.in]\nfrom = {{ memory = "a" }}\ndo = [{steps}]\nto = "erp"\n'
+    async with running(tmp_path, text) as (_, doubles):
+        await until(lambda: "a" in acceptors)
+        await acceptors["a"](Incoming(body=b'{"lines":[{"n":1},{"n":2}]}', about={"key": '{"id":1.50}'}))
+        await until(lambda: len(doubles["erp"].taken) == 2)
+    assert [item.headers["id"] for item in doubles["erp"].taken] == ["1.50", "1.50"]
