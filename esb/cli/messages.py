@@ -272,12 +272,16 @@ def _print_journey(item: TracedMessage) -> None:
 
 def _print_delivery(row: DeliveryDetails) -> None:
     print_line(f"-> {row['id']}  {row['state']}")
+    was_asked = False
     for attempt in row["history"]:
         text = printable(" ".join(str(value) for value in attempt["said"].values()))
         attempted = f"attempt {attempt['n']} by {attempt['node']}: {format_failure(attempt, row['target'])}"
+        if was_asked := attempt["class"] == "question":
+            attempted = f"question by {attempt['node']}: {attempt['code']}"
         print_line(f"   {attempt['at']}  {attempted} {text}")
     if row["state"] == "delivered":
-        print_line(f"   {row['ended']}  delivered by {row['node']}")
+        note = f": {printable(row['note'][:200])}" if was_asked and row["note"] else ""
+        print_line(f"   {row['ended']}  delivered by {row['node']}{note}")
     elif row["waits"] is not None:
         print_line(f"   {row['waits']['why']}; to do: {row['waits']['do']}")
     else:

@@ -371,6 +371,7 @@ def test_the_job_hl7_to_fhir_observations(reader: Reader, hapi: FhirServer) -> N
     assert number["subject"] == {"reference": "Patient/mrn-4711"}
     assert (text["valueString"], missing["status"]) == (">^300", "cancelled")
     assert not {"valueString", "valueQuantity"} & set(missing)
+    assert [hapi.call(f"Observation?identifier=LAB-41-{n}&_summary=count")["total"] for n in "14"] == [1, 0]
 
 
 def test_the_page_of_asking_first(reader: Reader) -> None:
