@@ -80,7 +80,7 @@ def _check_config(file: Path | None) -> tuple[list[Finding], tuple[Config, Regis
 
 
 def _check_rules(config: Config) -> list[Finding]:
-    """Errors and breaches of the rules: they stop the next change."""
+    """Errors and breaches of the rules."""
     return [
         make_finding(rules.file_name, False, str(error))
         for rules in find_rules(config)

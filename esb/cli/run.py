@@ -32,7 +32,7 @@ from esb.cli.output import CommandError
 from esb.cli.terminal import print_line, print_text
 from esb.config.locations import data_folder, find_config, rejection_reason, save_last_good
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.config.rules import check_rules, find_rules
+from esb.config.rules import Verdict, check_rules, find_rules
 from esb.config.tools.describe import describe_inputs
 from esb.engine import process_memory
 from esb.engine.bus import Bus, open_bus
@@ -212,16 +212,21 @@ def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Regist
     breach give way to the last good configuration, and only a first start ends with 2."""
     for rules in find_rules(config):
         last_good = load_last_good(config.file)
-        try:
-            rules.require_no_new_breach(config, None if last_good is None else last_good[0])
-        except ConfigError as error:
+        if last_good is None:
+            errors = rules.check(config, 0.0).errors  # no waiver has ended at that time
+        elif last_good[0].stable_hash == config.stable_hash:
+            continue
+        else:
+            errors = Verdict(rules.check_change(config, last_good[0], time.time())).errors
+        if errors:
+            error = ConfigError(errors)
             if last_good is not None:
                 reason = f"the configuration on disk does not pass {rules.file_name}: esb check"
                 print_text(str(error), err=True)
                 print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
                 return *last_good, reason
             if not find_stores(config.data_folder):
-                raise CommandError(str(error), 2) from error
+                raise CommandError(str(error), 2)
     return config, registry, ""
 
 
@@ -271,7 +276,7 @@ async def _run_bus(
         if plugin.refused:
             log.warning("the plugin %s was not loaded: %s", plugin.name, plugin.refused)
     for problem in check_rules(config, time.time()).errors:
-        log.warning("the bus starts, but no change can be applied until this is solved: %s", problem)
+        log.warning("the bus starts although it does not pass its rules: %s", problem)
     async with AsyncExitStack() as stack:
         bus = await stack.enter_async_context(
             open_bus(

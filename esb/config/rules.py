@@ -10,6 +10,10 @@ from esb.errors import ConfigError, Problem
 from esb.hooks import call_hook, esb_check
 
 
+class RulesBroken(ConfigError):
+    """A valid configuration does not pass the rules."""
+
+
 class Verdict(NamedTuple):
     """The errors and warnings of the rules, and the breaches that waivers cover."""
 
@@ -27,8 +31,17 @@ class Rules(NamedTuple):
     file_name: str
     check: Callable[[Config, float], Verdict]
     """Returns the verdict at a time."""
-    require_no_new_breach: Callable[[Config, Config | None], None]
-    """The check of a start. Raises ConfigError for breaches that the second, earlier configuration does not have."""
+    list_worsened: Callable[[Config, Config], Sequence[Problem]] = lambda config, before: ()
+    """Returns the problems that count against a change although the second, earlier configuration has them too."""
+
+    def check_change(self, config: Config, before: Config, now: float) -> list[Problem]:
+        """The problems that a change brings, or makes worse."""
+        problems = self.check(config, now).problems
+        if not problems:
+            return []
+        known = {(item.code, item.message) for item in self.check(before, now).problems}
+        known -= {(item.code, item.message) for item in self.list_worsened(config, before)}
+        return [item for item in problems if (item.code, item.message) not in known]
 
 
 def find_rules(config: Config) -> list[Rules]:
@@ -42,7 +55,13 @@ def check_rules(config: Config, now: float) -> Verdict:
     return Verdict([item for one in found for item in one.problems], [item for one in found for item in one.waived])
 
 
-def require_rules(config: Config, now: float) -> None:
-    """Raises ConfigError when the configuration must not be applied."""
-    if errors := check_rules(config, now).errors:
-        raise ConfigError(errors)
+def require_rules(config: Config, before: Config | None, now: float) -> list[Problem]:
+    """Returns the warnings that a change brings, and raises RulesBroken for its errors. A rule that `before` breaks in
+    the same way refuses nothing. `before` must have its own files: those on disk may be the changed ones."""
+    if before is None:
+        problems = list(check_rules(config, now).problems)
+    else:
+        problems = [item for rules in find_rules(config) for item in rules.check_change(config, before, now)]
+    if errors := Verdict(problems).errors:
+        raise RulesBroken(errors)
+    return problems

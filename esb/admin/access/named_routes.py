@@ -9,12 +9,13 @@ from typing import Any
 
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
 from esb.config.model import Config
-from esb.config.rules import find_rules
+from esb.config.rules import RulesBroken, find_rules
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
@@ -137,10 +138,12 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if await asyncio.to_thread(_connects_to_others, limit, bus.config, config):
         raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
     await _check_changed_targets(limit, changed_targets(bus.config, config))
-    for rules in find_rules(config):
-        errors = (await asyncio.to_thread(rules.check, config, bus.clock.now())).errors
-        if errors and config.hash != bus.config.hash:  # their texts may be about any route
-            raise Forbidden(f"the configuration on disk does not pass {rules.file_name}; esb check shows why")
+    try:
+        if config.hash != bus.config.hash:
+            await require_no_new_breach(bus, config)
+    except RulesBroken:  # its texts may be about any route
+        files = ", ".join(rules.file_name for rules in find_rules(config) if rules.file_name)
+        raise Forbidden(f"the configuration on disk does not pass {files}; esb check shows why") from None
     return routes
 
 

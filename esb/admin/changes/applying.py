@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
 from esb.admin.changes.other_stores import import_history, import_holds
+from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
 from esb.admin.store import config_history
@@ -33,7 +34,6 @@ from esb.config.locations import (
     save_last_good,
 )
 from esb.config.model import Config
-from esb.config.rules import require_rules
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
@@ -320,8 +320,8 @@ async def apply_config(
 ) -> None:  # fmt: skip
     """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
     not come from the files on disk. `check` raises if the change is no longer wanted at the last moment."""
-    if act.what not in ("rollback", LOOKUP_CHANGE):  # an ended waiver must not hold up a way back, or new rows
-        await asyncio.to_thread(require_rules, config, bus.clock.now())
+    if act.what not in ("rollback", LOOKUP_CHANGE):  # nothing holds up a way back, and no rule sees such rows
+        await require_no_new_breach(bus, config)
     if dry:
         await build_config(bus, config, registry, plan.moved, is_from_files=not notice)
         return
@@ -331,6 +331,7 @@ async def apply_config(
         if bus.config.hash != plan.before:
             raise PlanOutdated("another configuration was applied in the meantime; make a new plan: esb plan")
         check()
+        await bus.store.write(partial(config_history.save_intent, plan=plan, act=act))
         await asyncio.to_thread(save_last_good, config)
         await asyncio.to_thread(reject_files, config, notice)
         await save_change(bus, plan, act, merge_moved_targets(bus.outbound.moved_targets, plan.moved, config))
@@ -347,8 +348,8 @@ async def save_change(bus: Bus, plan: Plan, act: OperatorAction, moved: Mapping[
 
 
 async def begin(bus: Bus) -> None:
-    """Records a start with a changed configuration in the history. Deliveries of removed targets still go where the
-    last plan moved them."""
+    """Records a start with a changed configuration in the history, with its person and reason if it completes an
+    interrupted change. Deliveries of removed targets still go where the last plan moved them."""
     await import_holds(bus)
     await import_history(bus)
     made = await bus.store.query(read_history, 10_000)
@@ -356,6 +357,9 @@ async def begin(bus: Bus) -> None:
     if made and last.after == bus.config.hash:
         whole = next((item for item in made if item.what not in (LOOKUP_CHANGE, TABLE_CHANGE)), made[0])
         set_approval_warning(bus, whole.plan, OperatorAction(what=whole.what, actor=whole.actor, why=whole.why))
+    elif (intent := await bus.store.query(config_history.read_intent, last.after, bus.config.hash)) is not None:
+        await save_change(bus, *intent, bus.outbound.moved_targets)
+        set_approval_warning(bus, *intent)
     else:
         await save_change(
             bus,

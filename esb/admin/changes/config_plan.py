@@ -120,7 +120,7 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
 def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]) -> PlanJson:
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
     if running.config.hash != config.hash:
-        require_rules(config, SystemClock().now())
+        require_rules(config, running.config, SystemClock().now())
         if config.bus.egress is not None:
             asyncio.run(require_listed_hosts(config, registry))
     files = compare_files(read_companion_files(running.config), read_companion_files(config))

@@ -28,6 +28,7 @@ T = TypeVar("T")
 
 _POSITION: Final = re.compile(r"(.+):(-?\d{1,18}|end)", re.ASCII)
 _HEAD: Final = re.compile(r"(.+):(\d{1,18}):([0-9a-f]{64})", re.ASCII)
+_NAME_SEPARATOR: Final = re.compile(", (?:approved by )?")
 
 
 class RecordJson(TypedDict):
@@ -87,6 +88,11 @@ class _Store(Struct, frozen=True):
     query: Query
 
 
+def name_both(authors: Sequence[str], approver: str) -> str:
+    """The actor of a change that several people have made. The filter `who` finds each of them."""
+    return ", ".join([*authors, *([f"approved by {approver}"] if approver else [])])
+
+
 async def list_records(control: ControlBus, request: RecordsRequest) -> Records:
     """One page of each store's records. A page may be empty although more follow."""
     positions = {found[0]: found[1] for found in _parse(_POSITION, request.get("after", ()), "after")}
@@ -111,7 +117,7 @@ def _build_filter(request: RecordsRequest) -> Callable[[Record], bool]:
     since, until = parse_time(request.get("since")), parse_time(request.get("until"))
     who, what, text = request.get("who"), request.get("what"), request.get("q", "").lower()
     return lambda record: (
-        (not who or record.actor == who)
+        (not who or who == record.actor or who in _NAME_SEPARATOR.split(record.actor))
         and (not what or record.what == what)
         and (text in record.object.lower() or text in record.why.lower())
         and (since is None or record.at >= since)

@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.engine.store.config_changes import MOVED_TARGETS, Change, Plan, read_history
-from esb.engine.store.journal_chain import OperatorAction, append_record
+from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
@@ -28,6 +29,7 @@ def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) 
     return Plan(running.hash, wanted.hash, dict(moved), requested_plan(running, wanted, moved).hash)
 
 
+_INTENT = ("table", "intent")
 _SIGNED = """SELECT d.hash, a.actor, d.body FROM plan_action a JOIN definition d ON d.hash = a.plan
 WHERE a.what = 'approve'"""
 _SIGNATURES = """SELECT a.at, a.actor, a.what, a.object, a.why, a.plan, d.hash, d.kind, d.body, d.at
@@ -53,6 +55,26 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
     far."""
     save_plan(transaction, plan, act)
     cursor_table.save(transaction.db, *MOVED_TARGETS, msgspec.msgpack.encode(moved))
+    cursor_table.delete(transaction.db, *_INTENT)
+
+
+def save_intent(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
+    """Saves a change before its files are written. A start that completes it moves no deliveries."""
+    cursor_table.save(transaction.db, *_INTENT, msgspec.msgpack.encode((replace(plan, moved={}), act)))
+
+
+def read_intent(db: sqlite3.Connection, before: str, after: str) -> tuple[Plan, OperatorAction] | None:
+    """The interrupted change from one configuration to another; None when there is none."""
+    found = cursor_table.read(db, *_INTENT)
+    intent = None if found is None else msgspec.msgpack.decode(found, type=tuple[Plan, OperatorAction])
+    return intent if intent is not None and (intent[0].before, intent[0].after) == (before, after) else None
+
+
+def log_unless_recorded(transaction: Transaction, act: OperatorAction, thing: str, running: str) -> None:
+    """Writes a change to the journal that a start or a watcher has applied, unless the history has its person."""
+    known = {(item.plan.after, item.actor, item.why) for item in read_history(transaction.db, 10)}
+    if (running, act.actor, act.why) not in known:
+        log_action(transaction, act, thing)
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from esb.config.model import Place
 from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file, warn_about_cells, warn_about_equal_keys
 from esb.config.sections.parse_context import ParseContext
+from esb.config.sections.targets import read_recipients
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
 from esb.message.csv_reader import CsvRecord
@@ -22,11 +23,12 @@ NAME_SEPARATOR: Final = re.compile(r"[\s,]+")
 
 class CaseFileOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The value of `cases`. `on` is compared with the column `key`. `otherwise` is the last case, for messages that
-    match no row."""
+    match no row. `allow` has the recipients that the column `to` may name; without it, all."""
 
     table: str
     on: Expression
     otherwise: str | Mapping[str, Any] | None = None
+    allow: tuple[str, ...] | None = None
     editors: tuple[str, ...] = ()
     approvers: tuple[str, ...] = ()
 
@@ -81,6 +83,8 @@ def read_case_file(context: ParseContext, value: Mapping[str, Any], place: Place
     for index, row in enumerate(file.rows):
         context.diagnostics.source_map.add((*place, index), source, (index,))
         result.append(_build_case(file, row, options.on))
+    if options.allow is not None:
+        _check_allowed(context, options.allow, result, place)
     if options.otherwise is not None:
         ends = options.otherwise
         if isinstance(ends, str):
@@ -90,6 +94,22 @@ def read_case_file(context: ParseContext, value: Mapping[str, Any], place: Place
         )
         result.append({"name": "otherwise", "otherwise": True, **ends})
     return result
+
+
+def _check_allowed(
+    context: ParseContext, allowed: Sequence[str], cases: Sequence[Mapping[str, Any]], place: Place
+) -> None:
+    """Reports the names in `allow` that do not exist, and the rows that name another recipient."""
+    read_recipients(context, list(allowed), (*place, "allow"))
+    for index, case in enumerate(cases):
+        for name in case.get("to", ()):
+            if name not in allowed:
+                message = f'{message_prefix(place)}its table may not choose "{name}"'
+                context.diagnostics.add((*place, index, "to"), "E630", message, describe_allowed(allowed))
+
+
+def describe_allowed(allowed: Sequence[str]) -> str:
+    return f"the route allows only {', '.join(allowed)}" if allowed else "the route allows only rows that drop"
 
 
 def _has_case_columns(context: ParseContext, file: CsvFile, place: Place) -> bool:

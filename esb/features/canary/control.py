@@ -15,12 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import Trials, is_signed
+from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.store import config_history, message_queries
 from esb.config.loader import load
 from esb.config.locations import read_companion_files, restore_config
 from esb.config.model import Canary, Config, Place
 from esb.config.policies.canary_limits import Evidence
-from esb.config.rules import find_rules
+from esb.config.rules import require_rules
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target
 from esb.dry_run.replan import Replanner
@@ -307,9 +308,10 @@ async def prepare(
     if spec is None:
         return None
     tried = await load_candidate(bus, config, spec, registry, "" if record is None else record.tried)
-    if record is None:
-        for rules in find_rules(tried):
-            await asyncio.to_thread(rules.require_no_new_breach, tried, config)
+    if record is None and config is bus.config:
+        await require_no_new_breach(bus, tried)
+    elif record is None:
+        await asyncio.to_thread(require_rules, tried, config, bus.clock.now())
     beside = services.for_config(tried, registry)
     built = await bus.planners.build(tried, beside)
     await bus.planners.store_config(tried)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final, TypedDict
 
 from msgspec.structs import replace
@@ -15,15 +16,16 @@ from esb.admin.changes.config_versions import apply_plan
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Post
+from esb.admin.monitoring.audit import name_both
 from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
-from esb.admin.store.config_history import requested_plan
+from esb.admin.store.config_history import actual_plan, requested_plan, save_intent
 from esb.engine.reload import build_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
-from esb.features.drafts.draft import actor_of, delete_draft, is_admin, read_draft, save_draft
+from esb.features.drafts.draft import Draft, actor_of, finish_draft, is_admin, read_draft, save_draft
 from esb.features.drafts.new_files import remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
@@ -58,11 +60,14 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     await build_config(bus, config, bus.registry, moved, is_from_files=True)
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
-    written = replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1)
-    await save_draft(control, replace(written, created=select_missing(bus.config.folder, draft.files)))
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
+    approver, action = action.actor, replace(action, actor=_name_people(draft, action), why=reason)
+    written = replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1)
+    created = select_missing(bus.config.folder, draft.files)
+    await save_draft(control, replace(written, created=created, action=action, approver=approver))
     # A start or a watcher that applies the file does not know who approved it.
-    await control.record_action(replace(action, what="draft write", why=reason), f"{draft.id} {draft.title}")
+    await control.record_action(replace(action, what="draft write"), f"{draft.id} {draft.title}")
+    await control.access.commit(partial(save_intent, plan=actual_plan(bus.config, config, moved), act=action))
     await asyncio.to_thread(write_with_files, bus.config.folder, draft.file, checked.on_disk, text, draft.files)
     return {
         "plan": plan.hash,
@@ -71,6 +76,11 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         "reason": reason,
         "break_glass": action.what == BREAK_GLASS,
     }
+
+
+def _name_people(draft: Draft, action: OperatorAction) -> str:
+    is_approved = draft.template and draft.author != action.actor and action.what != BREAK_GLASS
+    return name_both([draft.author], action.actor) if is_approved else action.actor
 
 
 def _parse_action(request: DraftApplyRequest) -> OperatorAction:
@@ -91,8 +101,8 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     if not is_running:
         await asyncio.to_thread(replace_text, config.folder / draft.file, draft.written, draft.base)
         await asyncio.to_thread(remove_files, config.folder, draft.created)
-    elif draft.revision == draft.written_revision:  # a later edit stays
-        await delete_draft(control, draft)
+    else:
+        await finish_draft(control, draft)
     return {"applied": is_running, "hash": config.hash, "waiting": []}
 
 

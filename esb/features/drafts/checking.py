@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.config_view import mask_of, mask_value
+from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.trial_components import open_components
 from esb.admin.request_parsing import DraftOutdated
 from esb.config.loader import load, load_with_problems
@@ -86,6 +87,7 @@ async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
     config: Config | None
     try:
         loaded, problems = await asyncio.to_thread(_load, bus, draft, disk)
+        await require_no_new_breach(bus, loaded)
         if errors := [item for item in await open_components(loaded, bus.registry) if item.severity == "error"]:
             raise ConfigError(errors)
         config = loaded
@@ -125,9 +127,7 @@ def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Pr
             file, registry, text_overrides=texts, new_lookups=new_lookups
         )  # raises, unless only this machine lacks something
     verdict = check_rules(config, bus.clock.now())
-    if verdict.errors:
-        raise ConfigError(verdict.errors)
-    return config, [*problems, *verdict.problems]
+    return config, [*problems, *(replace(item, severity="warning") for item in verdict.problems)]
 
 
 def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:

@@ -11,8 +11,11 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import DraftOutdated, NotFound
 from esb.admin.request_types import OnBehalf
+from esb.admin.store.config_history import log_unless_recorded
 from esb.config.model import Config
 from esb.config.person_names import is_among, listed_people
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.transaction import Transaction
 from esb.features.drafts import queries
 from esb.features.drafts.requests import DraftRequest
 
@@ -21,7 +24,7 @@ class Draft(Struct, frozen=True, kw_only=True):
     """An edit has the `text` of its file with marks for the hidden values of `base`, the text that it began with. A
     submission has a `template`. `written` is the text that an apply has put in place of `base`, at
     `written_revision`. `files` are new tables and tests, which are written with the text; `created` are those
-    that the folder lacked before that apply."""
+    that the folder lacked before that apply, and `action` is its record."""
 
     id: str
     revision: int = 0
@@ -39,10 +42,21 @@ class Draft(Struct, frozen=True, kw_only=True):
     written_revision: int = 0
     files: dict[str, bytes] = {}
     created: dict[str, bytes] = {}
+    action: OperatorAction | None = None
+    approver: str = ""
 
     @property
     def title(self) -> str:
         return f"New route {self.route}" if self.template else f"Edit of {self.file}"
+
+
+class ApprovedRoute(Struct, frozen=True, kw_only=True):
+    """A route that a form has added. It stays in the store, so that its two people can see its state."""
+
+    name: str
+    author: str
+    approver: str
+    at: float
 
 
 def actor_of(caller: OnBehalf) -> str:
@@ -99,3 +113,21 @@ async def delete_draft(control: ControlBus, draft: Draft) -> None:
     """Raises DraftOutdated."""
     if not await control.access.commit(partial(queries.delete_draft, id=draft.id, revision=draft.revision)):
         raise DraftOutdated("the draft has changed in the meantime; look at it again")
+
+
+async def finish_draft(control: ControlBus, draft: Draft) -> None:
+    """Deletes a written draft whose text runs, unless it was edited since. The journal gets its record if a start or a
+    watcher has applied the file."""
+    route = ApprovedRoute(name=draft.route, author=draft.author, approver=draft.approver, at=control.current_time)
+    row = queries.DraftRow(f"route.{route.name}", "route", 1, msgspec.json.encode(route))
+    running = control.config.hash
+
+    def finish(transaction: Transaction) -> None:
+        if draft.action is not None:
+            log_unless_recorded(transaction, draft.action, f"{draft.id} {draft.title}", running)
+        queries.delete_draft(transaction, draft.id, draft.written_revision)
+        if draft.template:
+            queries.delete_draft(transaction, row.id, row.revision)
+            queries.save_draft(transaction, row)
+
+    await control.access.commit(finish)

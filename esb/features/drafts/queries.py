@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from esb.engine.store.outbox.transaction import Transaction
 
-DraftKind = Literal["table", "config"]
+DraftKind = Literal["table", "config", "route"]
+"""A "route" is what remains of an approved form."""
 
 
 class DraftRow(Struct, frozen=True):

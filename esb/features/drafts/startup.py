@@ -16,7 +16,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
-from esb.features.drafts.draft import delete_draft, read_all, read_draft
+from esb.features.drafts.draft import finish_draft, read_all, read_draft
 
 Records = Mapping[str, Sequence[Sequence[object]]]
 _COPIED: Final = ("draft", "table_change", "row_use")
@@ -63,4 +63,4 @@ async def close_interrupted(control: ControlBus) -> None:
         if item.revision == item.written_revision:
             draft = await read_draft(control, {"draft": item.id})
             if control.config.file_texts.get(draft.file) == draft.written:
-                await delete_draft(control, draft)
+                await finish_draft(control, draft)

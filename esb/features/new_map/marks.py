@@ -71,4 +71,4 @@ def _as_warning(mark: Mark, file: str) -> Problem:
     return Problem("W940", message, _ADVICE[mark.kind], file, mark.line, mark.column, mark.path, severity="warning")
 
 
-RULES: Final = Rules("", _warn_about_marks, lambda config, earlier: None)
+RULES: Final = Rules("", _warn_about_marks)

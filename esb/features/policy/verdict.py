@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +20,7 @@ from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, Subject, 
 
 NOTICE: Final = timedelta(days=14)
 """`esb check` warns this long before a waiver ends."""
+_NOT_EVALUATED: Final = "E871"
 
 
 class Checked(NamedTuple):
@@ -28,6 +29,8 @@ class Checked(NamedTuple):
     subject: Subject
     place: Place
     scope: Mapping[str, Any]
+    senders: Mapping[str, Sequence[str]] = {}
+    """Of a target: the classes of each route that sends to it."""
 
     @property
     def at(self) -> str:
@@ -40,10 +43,11 @@ def list_checked(config: Config) -> Iterator[Checked]:
     links = build_graph(config).routes
     classes = find_classes(config, (config.snapshot_folder or config.folder) / "contracts")
     reached = {item.name: list_targets(item.to, config) for item in links}
-    arriving: dict[str, set[str]] = {name: set() for name in config.targets}
+    senders: dict[str, dict[str, list[str]]] = {name: {} for name in config.targets}
     for route, names in reached.items():
         for name in names:
-            arriving[name] |= classes[route]
+            senders[name][route] = sorted(classes[route])
+    arriving = {name: set[str]().union(*found.values()) for name, found in senders.items()}
     targets = {name: _describe_target(spec, arriving[name], config) for name, spec in config.targets.items()}
     bus = _describe_bus(config, set[str]().union(*classes.values()))
     yield Checked("bus", ("bus",), {"bus": bus})
@@ -53,7 +57,7 @@ def list_checked(config: Config) -> Iterator[Checked]:
         yield Checked("route", ("route", item.name), {"bus": bus, "route": found})
     for name, target in targets.items():
         if name in config.raw_values.get("target", ()):  # a cluster adds targets of its own
-            yield Checked("target", ("target", name), {"bus": bus, "target": target})
+            yield Checked("target", ("target", name), {"bus": bus, "target": target}, senders[name])
 
 
 def _describe_bus(config: Config, classes: set[str]) -> dict[str, Any]:
@@ -95,20 +99,49 @@ def check_policy(config: Config, now: float) -> Verdict:
     return _apply_waivers(policy, _find_breaches(config, policy), today)
 
 
-def require_no_new_breach(config: Config, before: Config | None) -> None:
-    """Raises ConfigError for breaches that `before` does not have. The date plays no part: all waivers apply. This is
-    the check of a start, which nobody may be watching."""
-    if before is not None and before.stable_hash == config.stable_hash:
-        return
-    policy = read_policy(config)
-    known = {(waiver.rule, waiver.at) for waiver in policy.waivers}
-    known |= set(() if before is None else _find_breaches(before, policy))
-    found = [problem for key, problem in _find_breaches(config, policy).items() if key not in known]
-    if errors := Verdict(found).errors:
-        raise ConfigError(errors)
+def list_worsened(config: Config, before: Config) -> list[Problem]:
+    """The breaches that have another cause than in `before`, and the errors of the file itself."""
+    try:
+        policy = read_policy(config)
+    except ConfigError as error:
+        return list(error.problems)
+    earlier, found = {item.at: item for item in list_checked(before)}, []
+    for item in list_checked(config):
+        for rule in policy.rules:
+            if rule.spec.subject == item.subject and item.at in earlier and (problem := _check_rule(rule, item)):
+                old = earlier[item.at]
+                is_unknown = problem.code == _NOT_EVALUATED and item.scope != old.scope
+                if is_unknown or not _find_causes(rule, item, config) <= _find_causes(rule, old, before):
+                    found.append(problem)
+    return found
 
 
-RULES: Final = Rules(POLICY_NAME, check_policy, require_no_new_breach)
+RULES: Final = Rules(POLICY_NAME, check_policy, list_worsened)
+
+
+def _find_causes(rule: Rule, item: Checked, config: Config) -> set[tuple[str, ...]]:
+    """The sources, targets and senders that break a rule on their own, with the cases that lead to the target. Without
+    them one breach at a place would cover all later ones."""
+    name = str(item.place[-1])
+
+    def breaks(field: str, values: Sequence[object]) -> bool:
+        """Whether the rule is broken with these values, and met without any."""
+        scopes = ({**item.scope, item.subject: {**item.scope[item.subject], field: one}} for one in (values, []))
+        with_values, without = (_check_rule(rule, item._replace(scope=scope)) for scope in scopes)
+        return with_values is not None and without is None
+
+    ways = [(route, name) for route, classes in item.senders.items() if breaks("classes", classes)]
+    sources = []
+    if item.subject == "route":
+        ways = [(name, target["name"]) for target in item.scope["route"]["targets"] if breaks("targets", [target])]
+        sources = [tuple(one.values()) for one in item.scope["route"]["sources"] if breaks("sources", [one])]
+    cases = [
+        (route, target, str(case.when))
+        for route, target in ways
+        for case in config.routes[route].cases
+        if target in list_targets([to.name for to in case.to], config)
+    ]
+    return {*sources, *ways, *cases}
 
 
 def _find_breaches(config: Config, policy: Policy) -> dict[tuple[str, str], Problem]:
@@ -128,7 +161,7 @@ def _check_rule(rule: Rule, item: Checked) -> Problem | None:
             return None
     except ExpressionError as error:
         message = f'the rule "{rule.name}" cannot be evaluated for {subject}: {error}'
-        return Problem("E871", message, f"correct it in {POLICY_NAME}")
+        return Problem(_NOT_EVALUATED, message, f"correct it in {POLICY_NAME}")
     message = f'{subject} breaks the rule "{rule.name}": {rule.spec.about or " ".join(rule.spec.check.split())}'
     code = "E870" if rule.spec.severity == "error" else "W870"
     return Problem(code, message, f"correct it, or ask for a [[waive]] in {POLICY_NAME}", severity=rule.spec.severity)

@@ -12,6 +12,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
 from esb.admin.request_types import OnBehalf
+from esb.config.model import Config
 from esb.config.stored_tables import version_of
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy
@@ -71,12 +72,13 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
         raise BadRequest("that time is over; leave it out to apply the change now")
     draft = draft.reopened().with_author(actor_of(request))
     draft = replace(draft, reason=reason, at=at, update=bool(request.get("update")), submitter=request.get("user", ""))
+    draft = replace(draft, submitter_role=request.get("user_role", ""))
     if at is None and not table.approvers:
         return await apply_draft(control, draft)
     if table.approvers and set(table.approvers) <= set(draft.authors):
         raise BadRequest(f"every approver of {table.name} has edited this draft, but a second person must approve it")
     data = await asyncio.to_thread(_write_checked, table, draft, await read_rows(control, table, draft))
-    async with open_version(control.require_bus(), table, data):
+    async with open_version(control.require_bus(), table, data, is_draft=True):
         draft = replace(draft, state="submitted" if table.approvers else "scheduled")
     return await _save_state(control, request, table, draft, "submit")
 
@@ -109,14 +111,24 @@ async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
         (rights.require_responsible if table.read_only else rights.require_editor)(request, table)
         await control.access.commit(lambda transaction: queries.delete_draft(transaction, draft.id, draft.revision))
-    await control.record_action(_action(request, "discard"), f"table {table.name}")
+    if draft.revision > 1 or any(draft.counts.values()):  # the page itself discards an upload without changes
+        await control.record_action(_action(request, "discard"), f"table {table.name}")
     return {**_outcome(request, table, draft), "state": "discarded", "draft": None}
+
+
+def _submitter_role(config: Config, draft: Draft) -> str:
+    """A provider tells the groups of a person only at a login. The role of that login counts while a group of the
+    provider still gives it."""
+    if draft.submitter in config.users:
+        return config.users[draft.submitter].role
+    provider = draft.submitter.rpartition("@")[2] if "@" in draft.submitter else None
+    roles = {group.role for group in config.groups.values() if group.auth == provider}
+    return draft.submitter_role if draft.submitter_role in roles else ""
 
 
 def _check_rights(table: Table, draft: Draft) -> None:
     """The rights may have changed since the draft was submitted. Raises Forbidden."""
-    user = table.config.users.get(draft.submitter)
-    rights.require_editor({"user": draft.submitter, "user_role": user.role if user else ""}, table)
+    rights.require_editor({"user": draft.submitter, "user_role": _submitter_role(table.config, draft)}, table)
     if table.approvers and draft.approver not in table.approvers:
         raise Forbidden(f"a change of {table.name} needs the approval of {' or '.join(table.approvers)}")
 

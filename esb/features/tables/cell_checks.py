@@ -8,7 +8,7 @@ from typing import Final
 
 from esb.config.model import Config
 from esb.config.policies.opening_hours import parse_closed_days, split_closed_days
-from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.config.sections.case_file import NAME_SEPARATOR, describe_allowed
 from esb.config.sections.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import Mark, cell_number, cell_value
@@ -34,6 +34,13 @@ def _recipients(config: Config) -> list[str]:
     return [*config.raw_values.get("target", ()), *routes, *(TOPIC_PREFIX + name for name in config.topics)]
 
 
+def _choices(table: Table) -> list[str]:
+    """The recipients that every route with this table allows."""
+    limits = [use.options["allow"] for use in table.uses if "allow" in use.options]
+    known = limits[0] if limits else _recipients(table.config)
+    return [name for name in known if all(name in allowed for allowed in limits)]
+
+
 def _decimal_mark(table: Table) -> Mark:
     return table.file.decimal_mark or ("." if table.file.is_workbook else "")
 
@@ -48,7 +55,7 @@ def describe_columns(table: Table) -> list[ColumnJson]:
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
     about |= dict.fromkeys(options.get("when", ()), "a condition: DE, DE | AT, >= 100, or empty for any value")
     about |= _ABOUT.get(table.kind, {})
-    choices = {"to": _recipients(table.config), "map": list(table.config.maps)} if is_routing else {}
+    choices = {"to": _choices(table), "map": list(table.config.maps)} if is_routing else {}
     return [
         {
             "name": name, "about": about.get(name, ""), "is_key": at in table.key, "choices": choices.get(name, []),
@@ -114,8 +121,11 @@ class _RowCheck:
 
     def _check_case(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
         names, maps = list(filter(None, NAME_SEPARATOR.split(row.get("to", "")))), self._table.config.maps
+        allowed = self._use.options.get("allow")
         for name in names:
-            if name not in self._recipients and not name.startswith(TOPIC_PREFIX):
+            if allowed is not None and name not in allowed:
+                yield "to", f'this table may not choose "{name:.60}"; {describe_allowed(allowed)}'
+            elif name not in self._recipients and not name.startswith(TOPIC_PREFIX):
                 yield "to", f'there is no target "{name:.60}"; {suggest_word(name[:60], self._recipients)}'
         if (name := row.get("map", "")) and name not in maps:
             yield "map", f'there is no map "{name:.60}"; {suggest_word(name[:60], maps) if maps else "leave it empty"}'

@@ -21,11 +21,14 @@ from msgspec.structs import replace
 
 from esb.admin.changes.applying import set_files_notice, with_open_admin
 from esb.admin.changes.approvals import ChangeState
+from esb.admin.changes.rule_check import require_no_new_breach
+from esb.admin.monitoring.audit import name_both
 from esb.admin.store import config_history
 from esb.config import locations
 from esb.config.durable_write import write_whole
 from esb.config.loader import load_with_warnings
 from esb.config.model import Config
+from esb.config.rules import RulesBroken
 from esb.config.sections.config_files import compute_hashes
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import (
@@ -101,6 +104,20 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
     return with_open_admin(running, bus.adapt_config(config)), problems
 
 
+async def require_rules(bus: Bus, name: str, config: Config) -> list[Problem]:
+    """Returns the warnings of the house rules for a changed table, and raises RulesBroken. Both are located at the
+    table: its editor knows no other file."""
+    try:
+        problems = await require_no_new_breach(bus, config)
+    except RulesBroken as error:
+        raise RulesBroken([_at_table(name, item) for item in error.problems]) from None
+    return [_at_table(name, item) for item in problems]
+
+
+def _at_table(name: str, problem: Problem) -> Problem:
+    return replace(problem, file=name, line=None, column=None)
+
+
 async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     """Runs, writes and records a change. The caller holds `files_lock`. Raises TableConflict, ConfigError and
     StoreError."""
@@ -115,6 +132,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     try:
         with building_config():  # not for a review, whose garbage would stay for ever
             config, _ = await load_changed(bus, change.name, content, folder)
+        await require_rules(bus, change.name, config)
         commit = partial(_commit, bus, running, config, change, contents)
         await switch_config(bus, config, bus.registry, is_from_files=False, commit=commit)
         if trial is not None and trial.state == "undone" and bus.parts[CanarySlot].trial is None:
@@ -135,7 +153,15 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     if config is not running and bus.parts[CanarySlot].is_running:
         raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
-    await bus.store.write(partial(history.save_change, change=change, content=contents, pending=True))
+    plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
+    actor = name_both(change.authors, change.approver)
+    action = OperatorAction(what=TABLE_CHANGE, actor=actor, why=f"{change.name}: {change.reason}")
+
+    def announce(transaction: Transaction) -> None:
+        history.save_change(transaction, change, contents, pending=True)
+        config_history.save_intent(transaction, plan, action)
+
+    await bus.store.write(announce)
     try:
         change = replace(change, replaces=await asyncio.to_thread(write_table, config, change, contents))
     except OSError as error:
@@ -144,14 +170,13 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
         await asyncio.to_thread(_save_for_start, bus, config)
     except OSError as error:
         raise StoreError(f"{change.name} is written, and takes effect as soon as this error ends: {error}") from error
-    plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
-    why = f"{change.name}: {change.reason}" + (f" (approved by {change.approver})" if change.approver else "")
-    action = OperatorAction(what=TABLE_CHANGE, actor=", ".join(change.authors), why=why)
 
     def record(transaction: Transaction) -> None:
         history.save_change(transaction, change, contents)
         if config is not running:
             config_history.save_change(transaction, plan, action, moved)
+        else:
+            config_history.log_unless_recorded(transaction, action, f"table {change.name}", config.hash)
 
     await stay_undone(bus, config)
     await bus.store.write(record)
@@ -209,10 +234,11 @@ async def recover(bus: Bus) -> list[TableChange]:
     for change in await bus.store.query(history.read_pending):
         contents = await bus.store.query(history.read_content, change.name, change.id)
         if contents and version_of(await asyncio.to_thread(read_disk, bus.config, change.name)) == change.after:
-            await apply_change(bus, change, contents)
-            completed.append(change)
-        else:
-            await bus.store.write(partial(history.delete_pending, id=change.id))
+            with suppress(RulesBroken):  # the draft stays, and the status names the file that is not applied
+                await apply_change(bus, change, contents)
+                completed.append(change)
+                continue
+        await bus.store.write(partial(history.delete_pending, id=change.id))
     return completed
 
 

@@ -45,6 +45,7 @@ class Draft(Struct, frozen=True, kw_only=True):
     at: float | None = None
     update: bool = False
     submitter: str = ""
+    submitter_role: str = ""
     approver: str = ""
     note: str = ""
     has_failed: bool = False

@@ -65,7 +65,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     except DecodeError as error:
         return {**review, "errors": [_of_table(table, str(error))]}
     try:
-        async with open_version(control.require_bus(), table, data) as (changed, warnings):
+        async with open_version(control.require_bus(), table, data, is_draft=True) as (changed, warnings):
             await _add_effects(control, request, table, changed, review)
     except ConfigError as error:
         return {**review, "errors": await asyncio.to_thread(list, _at_cells(table, content.rows, data, error.problems))}

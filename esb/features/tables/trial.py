@@ -13,7 +13,7 @@ from esb.dry_run.replan import Replanner, open_replanner
 from esb.engine.bus import Bus
 from esb.errors import Problem
 from esb.features.tables.catalog import with_feeding_routes
-from esb.features.tables.changes import load_changed
+from esb.features.tables.changes import load_changed, require_rules
 from esb.features.tables.table import Table
 
 
@@ -22,11 +22,16 @@ def running_replanner(bus: Bus) -> Replanner:
 
 
 @asynccontextmanager
-async def open_version(bus: Bus, table: Table, content: bytes) -> AsyncIterator[tuple[Replanner, list[Problem]]]:
-    """The table's routes with this content of its file, and the loader's warnings. Raises ConfigError."""
+async def open_version(
+    bus: Bus, table: Table, content: bytes, *, is_draft: bool = False
+) -> AsyncIterator[tuple[Replanner, list[Problem]]]:
+    """The table's routes with this content of its file, and the warnings. A draft must pass the house rules too.
+    Raises ConfigError."""
     folder = Path(tempfile.mkdtemp(prefix="esb-table-"))
     try:
         config, warnings = await load_changed(bus, table.name, content, folder / "files")
+        if is_draft:
+            warnings = [*await require_rules(bus, table.name, config), *warnings]
         routes = await asyncio.to_thread(with_feeding_routes, config, table.routes)
         async with open_replanner(config, bus.registry, bus.clock, bus.watchdog, routes) as replanner:
             yield replanner, warnings

@@ -31,6 +31,7 @@ from esb.cli.init import machine_zone
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import read_disk_texts
+from esb.config.model import Config
 from esb.config.rules import require_rules
 from esb.config.stored_tables import version_of
 from esb.config.toml import syntax
@@ -47,6 +48,7 @@ from esb.features.workbench.excerpt import split_sections
 from esb.features.workbench.pages import HOME, show_workbench
 from esb.features.workbench.process import TrialProcess
 from esb.features.workbench.requests import Saved, SaveRequest
+from esb.plugin.registry import Registry
 
 FRAME: Final = "workbench/alone.html"
 _HOSTS: Final = (LOCAL_HOST, "localhost")
@@ -83,7 +85,7 @@ class FolderWork:
             registry = load_config_plugins(self._file, texts[self._file.name])
             tables = select_lookups(change.files)
             config = load(self._file, registry, text_overrides=texts, new_lookups=tables)
-            require_rules(config, time())
+            require_rules(config, _load_if_valid(self._file, registry), time())
             if errors := [item for item in await open_components(config, registry) if item.severity == "error"]:
                 raise ConfigError(errors)
             tests = await self._desk.run_tests(request)
@@ -102,6 +104,13 @@ class FolderWork:
         write_with_files(folder, change.file, change.base, change.text, new)
         for name, rows in edited.items():
             replace_text(folder / name, syntax.decode((folder / name).read_bytes(), name), rows.decode())
+
+
+def _load_if_valid(file: Path, registry: Registry) -> Config | None:
+    try:
+        return load(file, registry)
+    except ConfigError:
+        return None
 
 
 def _begin() -> str:

@@ -161,7 +161,7 @@ async def test_each_step_needs_its_right(api: Api) -> None:
     await api("discard", "olga", **seen(own))
     await api("apply", "olga", **draft)
     change = (await api("/history"))["changes"][0]
-    assert (change["actor"], change["why"]) == ("olga", "New route acme by erika")
+    assert (change["actor"], change["why"]) == ("erika, approved by olga", "New route acme by erika")
 
 
 async def test_an_approval_counts_only_for_what_was_seen(api: Api, tmp_path: Path) -> None:

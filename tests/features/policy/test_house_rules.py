@@ -43,6 +43,7 @@ from = { file = "in" }
 to = ["news"]
 """
 NO_RUNBOOK = CONFIG.replace('runbook = "https://wiki.example.org/keep"\n', "")
+WORSE = NO_RUNBOOK.replace("runbook", "contact")
 FILES = {"contracts/result@1.json": json.dumps({"properties": {"finding": {"x-class": "phi"}}})}
 RULE = """[rule.phi]
 about = "a route with class phi has an owner and a runbook"
@@ -172,8 +173,8 @@ async def bus(tmp_path: Path) -> AsyncIterator[PageBus]:
 async def test_a_change_with_a_breach_is_not_applied_but_a_rollback_is(bus: PageBus, tmp_path: Path) -> None:
     running, file = bus.harness.bus, tmp_path / "routes.toml"
     first = running.config.hash
-    file.write_text(NO_RUNBOOK + 'about = "another change"')
-    (tmp_path / "policy.toml").write_text(RULE + WAIVER.format("2001-01-01"))
+    file.write_text(WORSE)
+    (tmp_path / "policy.toml").write_text(RULE + WAIVER.format("2001-01-01").replace("keep", "lab"))
     for dry in (True, False):
         with pytest.raises(ConfigError, match="E870"):
             await config_versions.reload(running, dry=dry)
@@ -182,11 +183,12 @@ async def test_a_change_with_a_breach_is_not_applied_but_a_rollback_is(bus: Page
     assert running.config.hash != first
     await config_versions.roll_back(running, "", OperatorAction(what="rollback"))
     assert running.config.hash == first
+    assert 'route \\"keep\\" breaks the rule' in await bus.text("/status")
 
 
 async def test_a_draft_with_a_breach_shows_it_and_is_not_written(bus: PageBus, tmp_path: Path) -> None:
     draft = await (await bus.client.post("/drafts/open", json={})).json()
-    text = NO_RUNBOOK + 'about = "another change"'
+    text = WORSE
     saved = await bus.client.post(
         "/drafts/save", json={"draft": draft["draft"], "revision": draft["revision"], "text": text}
     )
@@ -206,12 +208,14 @@ async def test_a_canary_is_no_way_around_a_rule(bus: PageBus, tmp_path: Path) ->
 
 
 @pytest.mark.slow
-def test_a_bus_starts_after_its_waiver_has_ended_and_refuses_plans(tmp_path: Path) -> None:
+def test_a_bus_starts_after_its_waiver_has_ended_and_refuses_a_new_breach(tmp_path: Path) -> None:
     write_config(tmp_path, CONFIG, {**FILES, "policy.toml": RULE + WAIVER.format("2020-01-01")})
     bus = CommandBus(tmp_path, NO_RUNBOOK)
     with bus.running() as process:
-        assert "no change can be applied until this is solved" in process.tail()
+        assert "starts although it does not pass its rules" in process.tail()
         (tmp_path / "routes.toml").write_text(NO_RUNBOOK + 'about = "another change"')
+        assert bus.call("plan").exit_code == 0
+        (tmp_path / "routes.toml").write_text(WORSE)
         for words in (["plan"], ["apply", "--yes"]):
             output = bus.call(*words)
             assert output.exit_code == 2 and "E870" in output.stderr
