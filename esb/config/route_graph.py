@@ -10,9 +10,9 @@ from msgspec import Struct
 from esb.config.model import RouteSpec
 from esb.message.topic_names import topic_matches
 
-Edge = Literal["handover", "response", "dead letter", "call", "topic"]
+Edge = Literal["handover", "response", "dead", "call", "topic"]
 """A message enters a route by `to`, as the response or a dead letter of a target, as a request, or as an event."""
-DIRECT_EDGES: Final[tuple[Edge, ...]] = ("handover", "response", "dead letter", "call")
+DIRECT_EDGES: Final[tuple[Edge, ...]] = ("handover", "response", "dead", "call")
 """The edges in which one route names the other."""
 ALL_EDGES: Final[tuple[Edge, ...]] = (*DIRECT_EDGES, "topic")
 
@@ -63,7 +63,7 @@ class RouteGraph(Struct, frozen=True):
                 yield to.route
             if "response" in self.edges and to.response is not None:
                 yield to.response
-            if "dead letter" in self.edges and to.dead_letters is not None:
+            if "dead" in self.edges and to.dead_letters is not None:
                 yield to.dead_letters
             if "topic" in self.edges and to.topic is not None:
                 yield from self._subscribers(to.topic)

@@ -12,16 +12,22 @@ esb = 2
 owner = "shop"
 [target.erp]
 http = "POST http://127.0.0.1:1/"
+dead_letters = "route:dead"
+[route.dead]
+from = { route = true }
+to = ["out"]
 [route.first]
 from = { memory = "in" }
 do = [{ enrich = "route:call", into = "answer", with = "{body}" }]
 to = ["route:handover", "topic:order.new", { target = "erp", response = "route:response" }]
+[target.out]
+memory = "out"
 [route.handover]
 from = { route = true }
-to = ["erp"]
+to = ["out"]
 [route.response]
 from = { route = true }
-to = ["erp"]
+to = ["out"]
 [route.call]
 from = { route = true }
 do = [{ reply = "{body}" }]

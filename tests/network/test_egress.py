@@ -140,6 +140,7 @@ ADAPTERS = {
     "target eventbridge": 'eventbridge = "default", source = "a", detail_type = "b"' + AWS,
     "target http": 'http = "POST http://@/"',
     "target kafka": 'kafka = "@", topic = "q"',
+    "target ldap": 'ldap = "ldaps://@", base = "dc=a", filter = "(cn=a)"',
     "target mllp": 'mllp = "@"',
     "target smtp": 'smtp = "smtp://@", from = "a%40example.org", to = "b%40example.org", subject = "x"',
     "target soap": 'soap = "contracts/orders.wsdl", operation = "PlaceOrder", url = "http://@/"',

@@ -94,7 +94,7 @@ class UnencryptedFields:
             labels = state.exposed(("body", "header"), _expressions(part))
             if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
                 self._found.setdefault((place, part.name), set()).update(labels)
-        return None
+        return self._follow_route(self._config.routes.get(target.dead_letters or ""), state, way.through)
 
     def _after_steps(self, steps: Sequence[StepSpec], state: Classified, way: _Way) -> Classified:
         for step in steps:

@@ -11,7 +11,7 @@ from msgspec.structs import fields
 from support.small_configs import find_problems, found, registry, written
 
 from esb.config.toml.writer import format_value
-from esb.plugin.option_types import Encoding, Expression, Secret
+from esb.plugin.option_types import DurationTemplate, Encoding, Expression, NumberTemplate, Secret
 
 HEAD = 'esb = {}\n[defaults]\nowner = "t@example.org"\n[secrets]\nshop = "env:SHOP"\nhmac_a = "env:A"\n'
 ROUTE = '[target.out]\nmemory = "o"\n[route.r]\nfrom = { memory = "in" }\nto = ["out"]\n'
@@ -75,7 +75,7 @@ def text_options(component):
             if (
                 isinstance(inner, type)
                 and issubclass(inner, str)
-                and not issubclass(inner, (Secret, Expression, Encoding))
+                and not issubclass(inner, (Secret, Expression, Encoding, NumberTemplate, DurationTemplate))
             ):
                 yield field.encode_name, {"x": "secret:shop"} if inner is not kind else "secret:shop"
 

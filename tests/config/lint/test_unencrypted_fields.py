@@ -101,7 +101,7 @@ def test_each_kind_of_target_warns_without_tls_and_not_with_it(tmp_path: Path, k
 
 def test_every_shipped_target_declares_its_hosts_or_has_none() -> None:
     silent = {name for name in REGISTRY.names("target") if REGISTRY.components["target", name].calls is None}
-    assert silent == {"any_of", "counter", "file", "memory", "reconcile", "run", "serial"}
+    assert silent == {"any_of", "counter", "file", "memory", "read_file", "reconcile", "run", "serial"}
 
 
 @pytest.mark.parametrize(
@@ -175,3 +175,7 @@ def test_the_name_and_the_number_of_an_hl7_field_are_the_same_field(tmp_path: Pa
     checked = '{ read = "hl7" }, { check = "adt@1" }'
     assert warned(tmp_path, checked) == ['body.PID["5"] (phi)']
     assert warned(tmp_path, checked + ', { encrypt = ["body.PID-5"] }, { write = "hl7" }') == []
+
+
+def test_the_copy_of_a_dead_letter_is_followed(tmp_path: Path) -> None:
+    assert warned(tmp_path, target='file = "out"\ndead_letters = "failed"', more=f"[target.failed]\n{PLAIN}") == [BOTH]
