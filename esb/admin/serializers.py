@@ -6,7 +6,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, NotRequired, Protocol, TypedDict
+from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
@@ -36,6 +36,24 @@ class WithNext(TypedDict):
 
 class Forgotten(WithNext):
     forgotten: str
+
+
+class LostCount(TypedDict):
+    kind: str
+    name: str
+    count: int
+
+
+class LossJson(TypedDict):
+    """The contents of a forgotten node's store at the time `at`; None when they are not known. All nodes report the
+    same loss, so that nothing is added up."""
+
+    id: Identity[str]
+    node: str
+    at: str | None
+    counts: Annotated[list[LostCount], lambda lists: max(lists, key=len)]
+    journal_records: Latest[int | None]
+    summary: str
 
 
 class TargetWaiting(TypedDict):

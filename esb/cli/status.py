@@ -11,7 +11,7 @@ import click
 
 from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.client import call_api
-from esb.cli.local_time import format_age
+from esb.cli.local_time import format_age, with_local_times
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.sources import describe_lag
@@ -189,4 +189,9 @@ def _print_accounting(response: Accounting) -> None:
     print_table(rows, ["counter", "of", "accepted", "finished", "open", "entries"])
     for difference in response["differences"]:
         print_line(f"! {difference}")
-    print_line("balanced" if response["balanced"] else "NOT balanced", err=True)
+    lost = with_local_times(response.get("lost", []))  # an older bus has no such field
+    for loss in lost:
+        at = f", as of {loss['at']}" if loss["at"] else ""
+        print_line(f"! lost with node {loss['node']}{at}: {loss['summary']}")
+    verdict = "balanced" if response["balanced"] else "NOT balanced"
+    print_line(f"{verdict}, without what was lost" if lost else verdict, err=True)

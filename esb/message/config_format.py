@@ -273,6 +273,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "typed_times": Difference(
         "Defaults", "`--since 2027-03-01T08:00` without `[bus] typed_times`", "8:00 in UTC", "8:00 in `[bus] time_zone`"
     ),
+    "forget without a terminal": Difference(
+        "Defaults",
+        "`esb nodes forget` without a terminal and without `--yes`, of a node that held messages",
+        "the node is removed, with a warning",
+        "refused",
+    ),
     "counted_control_numbers": Difference(
         "Defaults",
         "the control numbers of `acknowledge`, and of a `batch` of interchanges, without `counter`",

@@ -40,6 +40,7 @@ class Cluster:
         self.queues: dict[str, Queue] = {}
         self.names: dict[str, MemoryBroker] = {}
         self.nodes: list[MemoryBroker] = []
+        self.marks: dict[str, bytes] = {}
         self.tags = 0
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -47,7 +48,7 @@ class Cluster:
         self, server: Any, topology: Topology, node: str, queues: Sequence[str], health: Callable[..., None]
     ) -> MemoryBroker:
         """Stands in for `RabbitMQ`."""
-        self.nodes.append(MemoryBroker(self, topology))
+        self.nodes.append(MemoryBroker(self, topology, node))
         self.nodes[-1].add_queues([topology.dead_frame_queue, *queues])
         return self.nodes[-1]
 
@@ -106,8 +107,10 @@ class MemoryBroker:
 
     connected = True
     lost_queue_count = 0
+    has_node_lock = True
 
-    def __init__(self, cluster: Cluster, topology: Topology) -> None:
+    def __init__(self, cluster: Cluster, topology: Topology, node: str) -> None:
+        self._node = node
         self._cluster = cluster
         self._topology = topology
         self.exclusive_locks = self
@@ -126,6 +129,12 @@ class MemoryBroker:
 
     async def wait_until_unique(self) -> None:
         pass
+
+    async def read_mark(self, node: str) -> bytes | None:
+        return self._cluster.marks.get(node)
+
+    async def publish_mark(self, body: bytes) -> None:
+        self._cluster.marks[self._node] = body
 
     async def run(self) -> None:
         try:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import BusStatus
-from esb.admin.serializers import ProblemJson
+from esb.admin.serializers import LossJson, ProblemJson
 from esb.engine.bus import Bus
 
 if TYPE_CHECKING:
@@ -21,6 +21,10 @@ async def _no_fields(control: ControlBus) -> Mapping[str, object]:
 
 
 async def _no_problems(control: ControlBus) -> Sequence[ProblemJson]:
+    return ()
+
+
+async def _no_losses(control: ControlBus) -> Sequence[LossJson]:
     return ()
 
 
@@ -45,5 +49,7 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Problems with which the bus stays ready."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names
     """Lists for `Summary`, in the place of its empty ones."""
+    losses: Callable[[ControlBus], Awaitable[Sequence[LossJson]]] = _no_losses
+    """Stores that are gone, for the accounting."""
     gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_gauges
     """Further gauges for one scrape of `/metrics`."""

@@ -132,6 +132,8 @@ class Store:
         """The id of this store."""
         self.is_draining = False
         """Set by the bus when it stops: no new message is admitted then."""
+        self.commit_count = 0
+        """The transactions of this process that are on disk."""
         self.erased_deliveries: set[int] = set()
         """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._parts = parts
@@ -165,6 +167,7 @@ class Store:
 
     def _apply_commit(self, transaction: Transaction) -> None:
         """Updates the counts in memory and calls the listeners after a transaction is on disk."""
+        self.commit_count += 1
         for target, (rows, size) in transaction.entries.waiting.items():
             self.backlog.add(target, rows, size)
         self.listeners.on_counted(transaction.entries.sums)

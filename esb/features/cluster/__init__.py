@@ -60,9 +60,9 @@ def esb_endpoints() -> Sequence[Endpoint]:
 @hook
 def esb_status() -> StatusPart:
     from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.cluster.status import dead_node_problems, read_fields
+    from esb.features.cluster.status import dead_node_problems, list_losses, mark_problems, read_fields
 
-    return StatusPart(fields=read_fields, peer_faults=dead_node_problems)
+    return StatusPart(fields=read_fields, peer_faults=dead_node_problems, problems=mark_problems, losses=list_losses)
 
 
 @hook

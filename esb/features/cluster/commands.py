@@ -7,16 +7,18 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esb.cli.client import call_api
+from esb.cli.client import call_api, load_reachable_config
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
+from esb.cli.waiting_update import can_ask
 from esb.errors import counted
+from esb.message.config_format import ConfigFormat
 
 if TYPE_CHECKING:
-    from esb.admin.serializers import Forgotten
-    from esb.features.cluster.endpoints import NodeList, Reclaimed
+    from esb.admin.serializers import LossJson
+    from esb.features.cluster.endpoints import ForgottenNode, NodeList, Reclaimed
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb nodes")
@@ -46,17 +48,54 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
 @click.option(
     "--though-it-may-live", "may_be_alive", is_flag=True, help="Remove the node even if it may still be running."
 )
+@click.option("--yes", "-y", is_flag=True, help="Do not ask when messages are lost; for scripts.")
 @config_option
 @json_option
 @click.pass_context
 def forget(
-    context: click.Context, name: str, reason: str | None, may_be_alive: bool, file: Path | None, as_json: bool
+    context: click.Context,
+    name: str,
+    reason: str | None,
+    may_be_alive: bool,
+    yes: bool,
+    file: Path | None,
+    as_json: bool,
 ) -> None:
-    """Remove a node from the group that will never come back. Deliveries that are only in its store are lost."""
+    """Remove a node from the group that will never come back. Says which messages are lost with its store, and
+    asks if there are any."""
     request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
-    response: Forgotten = call_api(file or context.obj, "POST", "/nodes/forget", request, local=False)
+    config, _ = load_reachable_config(file or context.obj)
+    if not yes:
+        preview: ForgottenNode = call_api(config, "POST", "/nodes/forget", {**request, "dry": True}, local=False)
+        _print_loss(preview["lost"])
+        if preview["lost"]["counts"]:
+            _confirm_loss(needs_yes=ConfigFormat(config.format).applies("forget without a terminal"))
+    response: ForgottenNode = call_api(config, "POST", "/nodes/forget", request, local=False)
+    if yes:
+        _print_loss(response["lost"])
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)
+
+
+def _print_loss(loss: LossJson) -> None:
+    if loss["at"] is None:
+        print_line(f"what node {loss['node']} held is not known: no mark of it can be read at the broker", err=True)
+        lost = "Its messages and its journal"
+    else:
+        print_line(f"node {loss['node']} held at {with_local_times(loss)['at']}: {loss['summary']}", err=True)
+        lost = "These, and what it accepted later,"
+    print_line(f"{lost} are lost, unless its disk or its mirror comes back.", err=True)
+
+
+def _confirm_loss(*, needs_yes: bool) -> None:
+    """Returns when the person agrees. A script without `--yes` is refused with `needs_yes`, and else warned."""
+    if can_ask():
+        if not click.confirm("Forget this node?", err=True):
+            raise CommandError("the node was not removed", 1)
+    elif needs_yes:
+        raise CommandError("the node was not removed: there is no terminal to ask on; --yes accepts the loss", 2)
+    else:
+        print_line("! there is no terminal to ask on; with esb = 2 this command needs --yes", err=True)
 
 
 @click.command(epilog="Example: esb reclaim erp")

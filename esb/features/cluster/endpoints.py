@@ -1,15 +1,20 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypedDict
+
+import msgspec
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
-from esb.admin.serializers import Forgotten, WithNext, format_time
+from esb.admin.serializers import Forgotten, LossJson, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
+from esb.features.cluster.losses import describe_loss
+from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.features.cluster.status import find_membership, find_node
 
 if TYPE_CHECKING:
@@ -22,6 +27,11 @@ _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node 
 
 class ForgetNodeRequest(Named, Action, total=False):
     unheard: bool
+    dry: bool
+
+
+class ForgottenNode(Forgotten):
+    lost: LossJson
 
 
 class NodeJson(TypedDict):
@@ -65,12 +75,36 @@ def _unknown_reason(peers: "Membership") -> str:
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
 
-async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgotten:
-    """Removes a node from the member list; it is back as soon as it sends a sign of life. Raises NodeStateUnknown when
-    the state of the node is unknown, unless the request has `unheard`."""
+async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> ForgottenNode:
+    """Removes a node from the member list, and records what is lost with it; it is back as soon as it sends a sign of
+    life. `dry` only says what would be lost."""
     peers, name = find_membership(control.require_bus()), request["name"]
     if peers is None:
         raise BadRequest("this bus runs without a broker and has no other nodes")
+    member = _find_absent(peers, request)
+    loss = await _read_loss(control, member)
+    if request.get("dry"):
+        return {"forgotten": "", "lost": loss, "next": f"esb nodes forget {member.id} --yes"}
+    _find_absent(peers, request)  # it may have come back while its mark was read
+    action, at = parse_action(request, "forget"), f" as of {loss['at']}" if loss["at"] else ""
+    await control.record_action(action, f"node {member.id}")
+    await control.record_action(parse_action(request, "lost"), f"with node {member.name}{at}: {loss['summary']}")
+    await peers.forget(member, action.actor, msgspec.json.encode(loss).decode())
+    return {"forgotten": name, "lost": loss, "next": "esb nodes"}
+
+
+async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
+    node, mark = find_node(control.bus), None
+    if node is not None and node.broker.connected:
+        with suppress(MarkUnavailable):
+            mark = await node.mark.read(member.id)
+    return describe_loss(member.id, member.name, mark)
+
+
+def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
+    """The node that a request may remove. Raises NodeStateUnknown when its state is unknown, unless the request has
+    `unheard`."""
+    name = request["name"]
     named = peers.member_list.find_members(name)
     absent = [item for item in named if peers.state_of(item) != "up"]
     if len(absent) > 1:
@@ -86,10 +120,7 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
         raise NodeStateUnknown(
             f"the state of node {name} is {_unknown_reason(peers)}; --though-it-may-live removes it anyway"
         )
-    action = parse_action(request, "forget")
-    await control.record_action(action, f"node {absent[0].id}")
-    peers.forget(absent[0], action.actor)
-    return {"forgotten": name, "next": "esb nodes"}
+    return absent[0]
 
 
 class Reclaimed(WithNext):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.serializers import ProblemJson
+from esb.admin.serializers import LossJson, ProblemJson
 from esb.engine.bus import Bus
+from esb.features.cluster.losses import read_losses
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import NodeStatus
@@ -37,9 +38,23 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     responses have one problem."""
     if (peers := find_membership(bus)) is None:
         return []
-    reason = "the node does not respond and was not stopped: check it; esb nodes shows since when"
+    reason = "the node does not respond and was not stopped: start it or its standby; esb nodes shows since when"
     called = [peers.member_list.display_name(item) for item in peers.silent_members]
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
+
+
+async def mark_problems(control: ControlBus) -> list[ProblemJson]:
+    """The reason why this node has no mark at a broker that it can reach."""
+    node = find_node(control.bus)
+    if node is None or not (node.mark.problem and node.broker.connected):
+        return []
+    reason = f"S722 an old snapshot of this node, or a standby beside it, would not be noticed: {node.mark.problem}"
+    return [{"component": "broker.mark", "state": "degraded", "reason": reason}]
+
+
+async def list_losses(control: ControlBus) -> list[LossJson]:
+    """What was lost with the forgotten nodes."""
+    return await control.query(read_losses)
 
 
 def _list_node_states(bus: Bus | None) -> list[NodeStatus]:

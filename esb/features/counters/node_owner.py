@@ -89,7 +89,7 @@ class NodeOwner:
         except Disconnected as error:
             raise Busy("the broker is not available") from error
         except TimeoutError:
-            hint = f"start it, or run esb nodes forget {name} if it will never come back"
+            hint = f"start it or its standby, or run esb nodes forget {name} if it will never come back"
             raise Busy(f"node {name} has them and does not respond: {hint}") from None
         finally:
             del self._pending[call.id]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.engine.staged.store import faulty_files, final_answers, part_keys
 from esb.engine.staged.store.stages import Progress, Stage
-from esb.engine.store.outbox import idempotency, ordering, repairs, unsaved_counts
+from esb.engine.store.outbox import handed_over, idempotency, ordering, repairs, unsaved_counts
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import (
     END_SEVERITY,
@@ -105,6 +105,7 @@ def commit_progress(
     notes = idempotency.register_handovers(transaction, drafts)
     ordering.assign_places(transaction.db, drafts)
     transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})
+    handed_over.mark_taken_over(transaction, {chunk.progress.message.row: chunk.draft for chunk in chunks})
     transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
     for progress in changes:
         part_keys.follow_broken_split(transaction, progress)

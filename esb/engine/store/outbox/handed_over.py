@@ -3,9 +3,12 @@ their idempotency key, and the list of members. A bus that runs alone afterwards
 
 from __future__ import annotations
 
+import json
 import sqlite3
+from collections.abc import Mapping
 
-from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE, RELEASED_NOTE
+from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, MAYBE_SENT_NOTE, RELEASED_NOTE, Draft
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
@@ -15,6 +18,11 @@ _RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_s
 
 KEY_PENDING, KEY_OWNED = "key", "plan"
 """Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
+KEY_TAKEN_OVER = "taken over"
+"""The state in the ledger of a key that a lost node had. That node may have sent the deliveries of its message."""
+_TAKEN_OVER = f"""SELECT DISTINCT m.id FROM message m CROSS JOIN message k ON k.id IN (m.id, m.parent, m.root)
+CROSS JOIN ledger l ON l.message = k.uid AND {IS_KEY} AND l.state = '{KEY_TAKEN_OVER}'
+WHERE m.id IN (SELECT value FROM json_each(?))"""
 MAX_FRAME_BYTES = 1 << 20
 """Approximate size of all bodies of one frame. A delivery with a larger body is not sent to the broker but stays at its
 node."""
@@ -46,6 +54,19 @@ def reclaim(transaction: Transaction, target: str, holder: str | None, limit: in
     person has confirmed it."""
     given = (transaction.now, RELEASED_NOTE if agreed else MAYBE_SENT_NOTE, target, holder, limit)
     return transaction.db.execute(_RECLAIM, given).rowcount
+
+
+def mark_taken_over(transaction: Transaction, drafts: Mapping[int, Draft]) -> None:
+    """Marks new deliveries as possibly sent, where their message or its origin has the key of a lost node. `drafts` are
+    inserted already, and given by the row of the message that made them."""
+    db = transaction.db
+    if db.execute("SELECT 1 FROM keyring LIMIT 1").fetchone() is None:
+        return
+    for (message,) in db.execute(_TAKEN_OVER, (json.dumps(list(drafts)),)).fetchall():
+        marked = [(MAYBE_SENT_NOTE, DELIVERY_CELLS.read(cells).id) for cells in drafts[message].deliveries]
+        db.executemany("UPDATE delivery SET maybe_sent = 1, note = ? WHERE id = ? AND state = 'due'", marked)
+        for row in drafts[message].rows:
+            row.maybe_sent = row.maybe_received = True
 
 
 def count_by_target(db: sqlite3.Connection) -> list[tuple[str, int]]:

@@ -32,11 +32,13 @@ from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
 from esb.features.cluster.nodes.leases import Leases, NodePlacement
+from esb.features.cluster.nodes.lost_keys import LostKeys
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.nodes.store_mark import StoreMark
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
@@ -158,9 +160,13 @@ class GroupNode:
         self.membership = peers = Membership(member, self.control_channel, store, clock, context.on_notice)
         self.partitions = KeyPartitions(store, self.broker, self.topology, peers, services.health, context.staged.set)
         broadcast = partial(peers.broadcast, "keys")
+        self.lost_keys = LostKeys(store, peers, config)
         self.idempotency_keys = IdempotencyKeys(
-            store, self.broker, self.topology.key_queues, broadcast, peers.name_of, context.staged, self.frames
-        )
+            store, self.broker, self.topology.key_queues, broadcast, peers.name_of, context.staged, self.frames,
+            self.lost_keys,
+        )  # fmt: skip
+        self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
+        self.broker.check_mark, self.broker.write_mark = self.mark.check, self.mark.write
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
         self.consumers: dict[str, DeliveryConsumer] = {}
         self.removed_targets: set[str] = set()
@@ -182,9 +188,9 @@ class GroupNode:
         return bool(self.membership.member_list.members)
 
     def has_shared_keys(self, route: str) -> bool:
-        """Whether other nodes decide on the idempotency keys of a route. Messages that keep an order are exempt: one
-        that waited for the decision would lose its place."""
-        return self.has_other_nodes and route not in self._grouped_routes
+        """Whether other nodes, also forgotten ones, may own idempotency keys of a route. Messages that keep an order
+        are exempt: one that waited for the decision would lose its place."""
+        return (self.has_other_nodes or self.lost_keys.may_exist(route)) and route not in self._grouped_routes
 
     def lane_source(self, spec: TargetSpec) -> LaneSource:
         """Provides the deliveries of a target from the broker. The origin node notifies the sender when the receipt
@@ -207,6 +213,7 @@ class GroupNode:
         self._grouped_routes = group_routes(config)
         self.sent_deliveries.targets = config.targets
         self.membership.apply_config(config)
+        self.lost_keys.apply_config(config)
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
         """A new consumer, which provides the deliveries for the lane of a target."""
@@ -267,12 +274,15 @@ class GroupNode:
             self._publishers[target].stop()
 
     async def stop_publishing(self) -> None:
-        """Stops all publishers, and returns when the broker has confirmed or refused the last frames."""
+        """Stops all publishers, and returns when the broker has confirmed or refused the last frames and the last
+        mark."""
         for publisher in self._publishers.values():
             publisher.stop()
         with suppress(TimeoutError):
             async with asyncio.timeout(STOP_TIMEOUT_S):
                 await asyncio.gather(*(publisher.wait_until_idle() for publisher in self._publishers.values()))
+                if self.broker.connected:
+                    await self.mark.write()
 
     def add_lane(self, lane: Lane) -> None:
         """Attaches a lane. While the bus runs, it also declares its queues and starts to publish."""
@@ -359,6 +369,7 @@ class GroupNode:
         self.broker.consume(node, self._on_receipts, prefetch=PREFETCH_FRAMES)
         self.broker.consume(self.topology.dead_frame_queue, self._on_dead_frame, prefetch=1)
         start_task(self.broker.run(), "broker")
+        start_task(self.mark.run(), "mark")
         start_task(self.idempotency_keys.run(), "idempotency keys")
         start_task(self.partitions.run(), "partitions")
         start_task(self.receipts.write_pending(), "receipts")

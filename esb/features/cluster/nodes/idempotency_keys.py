@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from itertools import accumulate
 
 import msgspec
@@ -16,6 +18,7 @@ import msgspec
 from esb.engine.peers import Disconnected
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
+from esb.features.cluster.nodes.lost_keys import LostKeys
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
@@ -54,7 +57,9 @@ class IdempotencyKeys:
         node_name: Callable[[str], str],
         decided: asyncio.Event,
         frames: FrameCipher,
+        lost_keys: LostKeys,
     ) -> None:
+        self._lost_keys = lost_keys
         self._frames = frames
         self._store = store
         self._broker = broker
@@ -74,7 +79,7 @@ class IdempotencyKeys:
         for queue in self._queues.names:
             self._broker.consume(queue, self.on_request, prefetch=2)
         while True:
-            await self._broker.wait_until_ready()
+            await self._wait_for_decider()
             self._is_waiting.clear()
             try:
                 has_more = await self._request_owners()
@@ -88,6 +93,14 @@ class IdempotencyKeys:
                 except TimeoutError:
                     continue
 
+    async def _wait_for_decider(self) -> None:
+        """Returns when the broker is ready, or when this node is the last of its group and decides alone."""
+        while not self._lost_keys.is_last_node:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_DELAY_S):
+                    await self._broker.wait_until_ready()
+                return
+
     async def _request_owners(self) -> bool:
         """Requests pending keys. Returns whether there may be more."""
         if await self._store.query(cluster_keys.has_expired):
@@ -99,6 +112,9 @@ class IdempotencyKeys:
             cluster_keys.read_pending, self._store.node, MAX_REQUESTED_KEYS, self._requested
         )
         requested = _first_fitting(pending)
+        if pending and self._lost_keys.is_last_node:
+            await self.on_decision(_encode(list(pending.values())))
+            return True
         frames: dict[str, list[ClusterKey]] = {}
         for item in requested.values():
             if len(item.key.encode()) > MAX_ANSWER_BYTES:
@@ -127,9 +143,8 @@ class IdempotencyKeys:
             await self._broker.discard(frame)
             return
         try:
-            await self._broadcast(
-                _encode(await self._store.write(lambda transaction: cluster_keys.claim_keys(transaction, keys)))
-            )
+            claim = partial(cluster_keys.claim_keys, keys=keys, is_lost=self._lost_keys.is_lost)
+            await self._broadcast(_encode(await self._store.write(claim)))
         except (EsbError, Disconnected) as error:
             log.info("the request for %d idempotency keys reached no node and is repeated: %s", len(keys), error)
         await self._broker.acknowledge(frame)
@@ -142,5 +157,6 @@ class IdempotencyKeys:
             log.info("an unreadable message came from another node: %s", error)
             return
         named = [(item, self._node_name(item.node)) for item in keys]
-        if await self._store.write(lambda transaction: cluster_keys.save_owners(transaction, named, self._store.node)):
+        save = partial(cluster_keys.save_owners, keys=named, node=self._store.node, is_lost=self._lost_keys.is_lost)
+        if await self._store.write(save):
             self._decided.set()

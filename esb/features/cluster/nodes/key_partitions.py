@@ -258,7 +258,7 @@ class KeyPartitions:
         count, name = list(self.owners.values()).count(member.id), self._membership.member_list.display_name(member)
         return (
             f"{count} of {PARTITION_COUNT} key partitions wait for node {name}, whose store has their groups:"
-            f" start it, or run esb nodes forget {name} if it will never come back"
+            f" start it or its standby, or run esb nodes forget {name} if it will never come back"
         )
 
 

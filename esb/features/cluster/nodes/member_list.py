@@ -161,6 +161,11 @@ class MemberList:
         """Whether the node was removed from the group, and has not sent a message since."""
         return node != self.local.id and node not in self.members and _is_on(self._notices.get(("node", node, False)))
 
+    @property
+    def forgotten(self) -> list[Notice]:
+        """The notices that have removed the forgotten nodes."""
+        return [item for item in self.notices if item.scope == "node" and self.is_forgotten(item.name)]
+
     def add_missing(self, node: str) -> None:
         """Adds a node that owns a resource of the group, although no message of it was received."""
         if node != self.local.id and node not in self.members and not self.is_forgotten(node):

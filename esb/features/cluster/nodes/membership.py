@@ -23,11 +23,13 @@ from esb.engine.peers import (
     refuse_request,
 )
 from esb.engine.store.outbox import handed_over
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
+from esb.features.cluster.store.losses import save_losses
 from esb.message.causes import Cause
 
 log = logging.getLogger("esb.cluster")
@@ -94,6 +96,7 @@ class Membership:
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
+        self.is_loaded = asyncio.Event()
         self._control_channel = control_channel
         self._store = store
         self._clock = clock
@@ -116,6 +119,7 @@ class Membership:
             self.member_list.load(data)
         if only_workers:
             self.member_list.keep_workers()
+        self.is_loaded.set()
 
     async def run(self) -> None:
         """Runs until cancelled, then broadcasts that this node stops."""
@@ -215,12 +219,22 @@ class Membership:
         self._save()
         await self._send_news(self._make_news(stopped=True))
 
-    def _save(self) -> None:
+    def _save(self) -> asyncio.Future[None]:
         self._saved_at = asyncio.get_running_loop().time()
-        data = self.member_list.encode()
-        self._store.write(lambda transaction: handed_over.save_members(transaction, data)).add_done_callback(
-            _log_unsaved
-        )
+        members, data = self.member_list, self.member_list.encode()
+        losses = {
+            item.name: item.reason if members.is_forgotten(item.name) else None
+            for item in members.notices
+            if item.scope == "node"
+        }
+
+        def save(transaction: Transaction) -> None:
+            handed_over.save_members(transaction, data)
+            save_losses(transaction, losses)
+
+        saved = self._store.write(save)
+        saved.add_done_callback(_log_unsaved)
+        return saved
 
     async def _on_message(self, message: ControlMessage) -> None:
         try:
@@ -285,9 +299,10 @@ class Membership:
         reconnect."""
         self._publish_notice(Notice(scope, name, self._clock.now(), on, reason, None, by))
 
-    def forget(self, member: Member, by: str) -> None:
-        """Removes a node that will not come back from the group."""
-        self.announce("node", member.id, "removed", by)
+    async def forget(self, member: Member, by: str, loss: str) -> None:
+        """Removes a node that will not come back from the group. `loss` is the JSON of what is lost with it."""
+        self.announce("node", member.id, loss, by)
+        await self._save()
 
     # Requests
 

@@ -14,7 +14,7 @@ import asyncio
 import logging
 import random
 import re
-from collections.abc import Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -45,6 +45,7 @@ from esb.features.cluster.rabbitmq.interfaces import (
     Rejected,
     Unconfirmed,
 )
+from esb.features.cluster.rabbitmq.mark_queue import read_mark
 from esb.features.cluster.rabbitmq.queues import DeclaredQueues
 from esb.features.cluster.rabbitmq.topology import Topology
 
@@ -67,6 +68,9 @@ START_TIMEOUT_S = 5.0
 DUPLICATE_TIMEOUT_S = 45.0
 """Seconds after which a node that never connected gives up because another process runs a copy of its store. The broker
 may treat a lost connection of this node as open for most of this time."""
+DUPLICATE_HEARTBEATS = 4
+"""The least length of that time in heartbeats: the broker notices a dead connection after three at most."""
+MARK_MEDIA_TYPE = "application/vnd.esb.mark+msgpack"
 
 
 class ExclusiveLocks:
@@ -199,6 +203,7 @@ class RabbitMQBroker:
     method may be called at any time.
 
     `on_queues_lost` is called with queues that were missing. `health` receives a component, its state and the reason.
+    At each connection, before anything else uses it, `check_mark` and then `write_mark` are awaited.
     """
 
     def __init__(
@@ -226,6 +231,8 @@ class RabbitMQBroker:
         self._consumers = Consumers(self._queues.is_usable, health, self._changed.set)
         self._next_host = random.randrange(max(1, len(server.hosts)))
         self.on_queues_lost: LostQueuesHandler = _ignore_queues
+        self.check_mark: Callable[[], Awaitable[None]] = _do_nothing
+        self.write_mark: Callable[[], Awaitable[None]] = _do_nothing
 
     # Publishing
 
@@ -245,12 +252,17 @@ class RabbitMQBroker:
             await self._up.wait()
 
     async def publish(self, queue: str, body: bytes, media_type: str) -> None:
-        channel = self._publisher
         if queue in self._queues.refused:
             raise Rejected(f"queue {queue} cannot be used: {self._queues.refused[queue]}")
         if queue in self._queues.unchecked:
             raise Rejected(f"queue {queue} is being created")
-        if channel is None or channel.is_closed or not self._up.is_set():
+        if not self._up.is_set():
+            raise Disconnected("not connected")
+        await self._send(queue, body, media_type)
+
+    async def _send(self, queue: str, body: bytes, media_type: str) -> None:
+        channel = self._publisher
+        if channel is None or channel.is_closed:
             raise Disconnected("not connected")
         if await self._is_blocked():
             raise Disconnected("the broker accepts nothing now")
@@ -291,6 +303,19 @@ class RabbitMQBroker:
     async def _is_blocked(self) -> bool:
         return bool(self._connections) and await is_blocked(self._connections[0])
 
+    # Marks
+
+    @property
+    def has_node_lock(self) -> bool:
+        return self.exclusive_locks.holds(self._topology.node_lock_name(self._node))
+
+    async def read_mark(self, node: str) -> bytes | None:
+        queue = self._topology.mark_queue(node)
+        return await read_mark(self._server, self._next_host, queue, may_declare=node == self._node)
+
+    async def publish_mark(self, body: bytes) -> None:
+        await self._send(self._topology.mark_queue(self._node), body, MARK_MEDIA_TYPE)
+
     # Consuming
 
     def add_queues(self, queues: Sequence[str], *, fresh: bool = True) -> None:
@@ -327,7 +352,7 @@ class RabbitMQBroker:
 
     async def run(self) -> None:
         """Connects, and reconnects after every loss, until cancelled. Raises StoreError when another process runs a
-        copy of this node's store."""
+        copy of this node's store, or when that store is an old copy."""
         pause = MIN_RECONNECT_DELAY_S
         while True:
             try:
@@ -341,6 +366,9 @@ class RabbitMQBroker:
                 if is_cancelled():
                     raise
                 reason = "the connection was lost"
+            except StoreError:
+                await self._close()
+                raise
             except (*CONNECTION_ERRORS, TimeoutError) as error:
                 reason = _hide(describe(error), self._server.password)
                 if isinstance(error, DuplicateNode) and self._is_duplicate_too_long():
@@ -356,14 +384,13 @@ class RabbitMQBroker:
             pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
 
     async def _lock_node_name(self) -> None:
-        """Makes sure, before anything else, that no other process has this node's name. It is checked at the first
-        connection only: later a lost connection of this node may still hold the name."""
+        """Makes sure, before anything else, that no other process has this node's name. Only the first connection needs
+        the lock: later a lost connection of this node may still hold it, and the mark shows another process."""
         name = self._topology.node_lock_name(self._node)
-        if not await self.exclusive_locks.acquire(name):
+        if not await self.exclusive_locks.acquire(name) and self._started_at is not None:
             raise DuplicateNode(f"another node runs with a copy of this one's store ({self._node}): S563")
         self.exclusive_locks.request(name)
         self._started_at = None
-        self._is_checked.set()
 
     async def wait_until_unique(self) -> None:
         while not self._is_checked.is_set():
@@ -376,9 +403,8 @@ class RabbitMQBroker:
                     return
 
     def _is_duplicate_too_long(self) -> bool:
-        return (
-            self._started_at is not None and asyncio.get_running_loop().time() - self._started_at > DUPLICATE_TIMEOUT_S
-        )
+        timeout = max(DUPLICATE_TIMEOUT_S, DUPLICATE_HEARTBEATS * self._server.heartbeat)
+        return self._started_at is not None and asyncio.get_running_loop().time() - self._started_at > timeout
 
     async def _open_connections(self) -> None:
         publishing, consuming = await self._connect("out"), await self._connect("in")
@@ -387,12 +413,14 @@ class RabbitMQBroker:
             connection.close_callbacks.add(lambda *_: self._changed.set())
         self.exclusive_locks.on_connected(consuming)
         self.permanent_locks.on_connected(consuming)
-        if self._started_at is not None:
-            await self._lock_node_name()
+        await self._lock_node_name()
+        await self.check_mark()
+        self._is_checked.set()
         # This channel is opened before the queues are checked: the check publishes a frame, and a broker short of
         # memory reads nothing more from this connection after its first frame.
         self._publisher = await open_channel(publishing, publisher_confirms=True, on_return_raises=True)
         await self._queues.on_connected(publishing, consuming)
+        await self.write_mark()
         self._consumers.on_connected(consuming)
         self._up.set()
         await self.exclusive_locks.update()
@@ -456,6 +484,10 @@ class RabbitMQBroker:
 
 async def _ignore_queues(queues: Any) -> None:
     """The default for `on_queues_lost`."""
+
+
+async def _do_nothing() -> None:
+    """The default for `check_mark` and `write_mark`."""
 
 
 def _hide(text: str, secret: str) -> str:

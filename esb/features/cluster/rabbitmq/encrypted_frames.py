@@ -102,6 +102,10 @@ class FrameCipher:
         news = control_messages.decode(News, data)
         return _seal(self._cipher, data, control_messages.encode(replace(news, notices=())))
 
+    def seal_with(self, data: bytes, outline: bytes) -> bytes:
+        """Encrypts a record of which a node without the key gets this outline."""
+        return _seal(self._cipher, data, outline) if self._cipher.is_on else data
+
     def open(self, data: bytes) -> OpenedFrame:
         """Decrypts a frame. One that cannot be decrypted is reported to health, and gives its outline."""
         if not data.startswith(MARK):

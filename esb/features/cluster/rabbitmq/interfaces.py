@@ -17,6 +17,10 @@ class Unconfirmed(Exception):
     """The broker may or may not have the frame: no confirm came in time, or the connection was lost."""
 
 
+class MarkUnavailable(Exception):
+    """The mark of a node cannot be read: the broker is away, or refuses the queue."""
+
+
 class ReceivedFrame(Struct, frozen=True):
     """One frame as it was received. `channel` is the generation of the channel that `tag` belongs to: on another one
     the tag is not valid."""
@@ -103,6 +107,27 @@ class Broker(Protocol):
 
     async def discard(self, frame: ReceivedFrame) -> None:
         """Moves the frame to the queue of dead frames."""
+        ...
+
+
+class MarkBroker(Protocol):
+    """The place of one record for each node, the mark of its store."""
+
+    @property
+    def has_node_lock(self) -> bool:
+        """Whether this process holds the lock on its node's name."""
+        ...
+
+    async def wait_until_ready(self) -> None:
+        """Returns when frames can be published."""
+        ...
+
+    async def read_mark(self, node: str) -> bytes | None:
+        """The mark of a node; None when it has none. Raises MarkUnavailable."""
+        ...
+
+    async def publish_mark(self, body: bytes) -> None:
+        """Replaces the mark of this node. Raises Rejected, Unconfirmed, Disconnected."""
         ...
 
 

@@ -18,6 +18,9 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-dead-letter-strategy": "at-least-once",
     "x-dead-letter-exchange": "",
 }
+MARK_ARGUMENTS: Final[dict[str, Any]] = {
+    "x-queue-type": "quorum", "x-delivery-limit": 1_000_000, "x-max-length": 1, "x-overflow": "drop-head",
+}  # fmt: skip
 _PARTITION: Final = re.compile(r"\.(target\.[^.]+|keys)\.[0-9]+$")
 KEY_PARTITIONS: Final = 4
 """Partitions of the idempotency keys of a group."""
@@ -68,6 +71,10 @@ class Topology(Struct, frozen=True):
     def receipt_queue(self, node: str) -> str:
         """The queue for receipts to a node."""
         return f"{self.group}.node.{node}"
+
+    def mark_queue(self, node: str) -> str:
+        """The queue with the last mark of a node's store."""
+        return f"{self.group}.mark.{node}"
 
     def lease_name(self, source: str) -> str:
         """The lock of the node that runs a source which only one node may run."""

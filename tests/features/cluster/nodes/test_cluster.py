@@ -159,6 +159,7 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esb.features.cluster.rabbitmq.broker.DUPLICATE_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("esb.features.cluster.rabbitmq.broker.DUPLICATE_HEARTBEATS", 0)
     name = group()
     async with node(tmp_path, broker.url, PLAIN, name, "a"):
         pass

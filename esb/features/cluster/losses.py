@@ -1,0 +1,56 @@
+"""The record of what was lost with a forgotten node. Every node saves it, and shows it in `esb account`."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+import msgspec
+
+from esb.admin.serializers import LossJson, format_time
+from esb.errors import counted
+from esb.features.cluster.store.losses import read_saved_losses
+from esb.features.cluster.store.marks import Count, Mark
+
+_WORDS: Final = {
+    "waiting": ("waiting for", "waiting for"),
+    "parked": ("parked for", "parked for"),
+    "dead": ("dead letter for", "dead letters for"),
+    "failed": ("dead letter in", "dead letters in"),
+    "quarantined": ("quarantined in", "quarantined in"),
+    "unmatched": ("parked in", "parked in"),
+    "unplanned": ("not split or planned to the end in", "not split or planned to the end in"),
+    "grouped": ("in open groups of", "in open groups of"),
+}
+
+
+def describe_loss(node: str, name: str, mark: Mark | None) -> LossJson:
+    """The contents of a node's store, by its last mark."""
+    if mark is None or mark.counts is None:
+        return {"id": node, "node": name, "at": None, "counts": [], "journal_records": None, "summary": "not known"}
+    held = ", ".join(map(_describe_count, mark.counts)) or "no open message"
+    return {
+        "id": node,
+        "node": name,
+        "at": format_time(mark.time),
+        "counts": [{"kind": item.kind, "name": item.name, "count": item.count} for item in mark.counts],
+        "journal_records": mark.journal_records,
+        "summary": f"{held}; {counted(mark.journal_records, 'record')} in its journal",
+    }
+
+
+def _describe_count(item: Count) -> str:
+    return f"{counted(item.count, *_WORDS.get(item.kind, (item.kind, item.kind)))} {item.name}"
+
+
+def read_losses(db: sqlite3.Connection) -> list[LossJson]:
+    """The losses, the oldest first."""
+    losses = [_decode(node, data) for node, data in read_saved_losses(db).items()]
+    return sorted(losses, key=lambda item: (item["at"] or "", item["id"]))
+
+
+def _decode(node: str, data: bytes) -> LossJson:
+    try:
+        return msgspec.json.decode(data, type=LossJson)
+    except msgspec.DecodeError:
+        return describe_loss(node, node, None)  # an older node has removed it

@@ -1,0 +1,69 @@
+"""Idempotency keys whose messages may be lost: their node was forgotten, or was restored from an earlier copy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.model import Config
+from esb.engine.store.store import Store
+from esb.features.cluster.nodes.membership import Membership
+from esb.features.cluster.store.cluster_keys import ClusterKey
+
+SCOPE: Final = "restore"
+"""The scope of the notices of restored nodes. An older node passes them on, and does not act on them."""
+
+
+class Gap(Struct, frozen=True):
+    """The time whose messages a restored node lacks."""
+
+    node: str
+    since: float
+    until: float
+
+
+class LostKeys:
+    """Knows from the notices of the group which keys are free again."""
+
+    def __init__(self, store: Store, membership: Membership, config: Config) -> None:
+        self._store = store
+        self._membership = membership
+        self._members = membership.member_list
+        self._started = store.clock.now()
+        self._lifetimes: Mapping[str, float] = {}
+        membership.notice_handlers[SCOPE] = lambda notice: None
+        self.apply_config(config)
+
+    def apply_config(self, config: Config) -> None:
+        self._lifetimes = {name: float(route.once_for) for name, route in config.routes.items()}
+
+    async def announce_restore(self, copied_at: float) -> None:
+        """Tells the group that this node lacks the messages which it accepted after that time."""
+        node, generation = self._store.node, self._store.start.generation
+        await self._membership.is_loaded.wait()
+        if self._members.active_notice(SCOPE, name := f"{node} {generation}") is None:
+            # A generation is the time of its restore, in whole seconds.
+            gap = Gap(node, copied_at, min(self._started, generation + 1))
+            self._membership.announce(SCOPE, name, msgspec.json.encode(gap).decode(), "restore")
+
+    def is_lost(self, key: ClusterKey) -> bool:
+        """Whether the owner of a key may not have its message any more."""
+        if self._members.is_forgotten(key.node):
+            return True
+        route = key.scope.split(":")[1].removesuffix("/part")
+        accepted_at = key.expires - self._lifetimes.get(route, 0.0)
+        gaps = (msgspec.json.decode(item.reason, type=Gap) for item in self._members.notices if item.scope == SCOPE)
+        return any(gap.node == key.node and gap.since <= accepted_at < gap.until for gap in gaps)
+
+    @property
+    def is_last_node(self) -> bool:
+        """Whether all other nodes of the group are forgotten."""
+        return not self._members.members and bool(self._members.forgotten)
+
+    def may_exist(self, route: str) -> bool:
+        """Whether a forgotten node may still have keys of a route."""
+        since = self._store.clock.now() - self._lifetimes.get(route, 0.0)
+        return any(notice.at > since for notice in self._members.forgotten)

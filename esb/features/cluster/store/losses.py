@@ -1,0 +1,26 @@
+"""The losses of forgotten nodes, as JSON by the id of the node. They stay when the bus leaves its group."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Final
+
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
+
+_OWNER: Final = "lost nodes"
+
+
+def save_losses(transaction: Transaction, losses: Mapping[str, str | None]) -> None:
+    """Saves the loss of each node as JSON. None deletes it: the node is back."""
+    for node, loss in losses.items():
+        if loss is None:
+            cursor_table.delete(transaction.db, _OWNER, node)
+        else:
+            cursor_table.save(transaction.db, _OWNER, node, loss.encode())
+
+
+def read_saved_losses(db: sqlite3.Connection) -> dict[str, bytes]:
+    """The saved loss of each node."""
+    return cursor_table.read_all(db, _OWNER)
