@@ -26,6 +26,7 @@ from esb.config.locations import bus_data_folder
 from esb.config.model import AuthSpec
 from esb.config.sealed_files import TOKENS_FOLDER
 from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
+from esb.message.config_format import ConfigFormat
 from esb.network.callers.certificates import ClientCertificates
 from esb.network.callers.claims import ClaimRules
 from esb.network.callers.directory import Directory, DirectorySettings
@@ -255,7 +256,8 @@ class CallerLogin(_Login):
     def __init__(self, spec: AuthSpec, check: Callable[[Credentials], Awaitable[Caller]]) -> None:
         super().__init__(spec)
         self._check = check
-        self._scopes = spec.check.scopes
+        self.asks_directory = spec.kind == "ldap"
+        self._scopes = {} if self.asks_directory else spec.check.scopes  # a directory has them by group
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
         caller = await self._check(credentials)
@@ -361,11 +363,13 @@ def open_auth(
     clock: Clock | None = None,
     authenticators: Mapping[str, Authenticator] = {},
     report: Report | None = None,
+    format: ConfigFormat | None = None,
 ) -> Auth:
     """Creates the login of `[auth.NAME]`. `post` reaches a token endpoint; an adapter may supply it later through
     `set_token_client`. `folder` is the base of a key file's relative path, and `data` the data folder. `report`
     gets the failures of a login that checks callers."""
     clock_or_system = SystemClock() if clock is None else clock
+    format = format or ConfigFormat()
     match spec.kind:
         case "oauth2":
             resolve = resolver(secrets, spec)
@@ -390,9 +394,10 @@ def open_auth(
             )
             return CallerLogin(spec, _open_token_check(spec, secrets, endpoint, clock_or_system).authenticate)
         case "ldap":
-            return CallerLogin(spec, Directory(_directory_settings(spec), secrets.secret, folder, report).authenticate)
+            directory = Directory(_directory_settings(spec, format), secrets.secret, folder, report)
+            return CallerLogin(spec, directory.authenticate)
         case "oidc":
-            client = OpenIdClient(_openid_settings(spec), secrets.secret, folder, clock_or_system, report)
+            client = OpenIdClient(_openid_settings(spec, format), secrets.secret, folder, clock_or_system, report)
             return OpenIdLogin(spec, client)
         case "plugin":
             outage = Outage(f'the authenticator "{spec.value}"', report)
@@ -400,20 +405,21 @@ def open_auth(
             return CallerLogin(spec, check.authenticate)
 
 
-def _directory_settings(spec: AuthSpec) -> DirectorySettings:
+def _directory_settings(spec: AuthSpec, format: ConfigFormat) -> DirectorySettings:
     check = spec.check
     return DirectorySettings(
-        name=spec.name, url=spec.value, base=check.base, user=spec.user, password=spec.password, domain=check.domain,
-        filter=check.filter, caller_claim=check.caller_claim, ca=check.ca,
+        name=spec.name, urls=check.servers, base=check.base, user=spec.user, password=spec.password,
+        domain=check.domain, filter=check.filter, caller_claim=check.caller_claim, ca=check.ca, scopes=check.scopes,
+        distribution_groups=check.distribution_groups, format=format,
     )  # fmt: skip
 
 
-def _openid_settings(spec: AuthSpec) -> OpenIdSettings:
+def _openid_settings(spec: AuthSpec, format: ConfigFormat) -> OpenIdSettings:
     check = spec.check
     return OpenIdSettings(
         name=spec.name, issuer=spec.value, id=spec.id, secret=spec.secret, scope=spec.scope, audience=check.audience,
         algorithms=check.algorithms, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
-        groups_claim=check.groups_claim, ca=check.ca,
+        groups_claim=check.groups_claim, ca=check.ca, access_token_issuer=check.access_token_issuer, format=format,
     )  # fmt: skip
 
 
@@ -422,8 +428,9 @@ def _open_token_check(
 ) -> JwtVerifier | Introspection:
     check = spec.check
     rules = ClaimRules(
-        issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim
-    )
+        issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
+        id_tokens=check.id_tokens,
+    )  # fmt: skip
     if spec.kind == "jwks":
         return JwtVerifier(endpoint, rules, clock, check.algorithms or DEFAULT_ALGORITHMS)
 

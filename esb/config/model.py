@@ -115,6 +115,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     quota: Rate | None = None
     deprecated: date | None = None
     sunset: date | None = None
+    successor: str = ""  # the address that replaces this one
 
     @property
     def version(self) -> Version | None:
@@ -541,13 +542,17 @@ class CallerCheck(Struct, frozen=True, kw_only=True):
 
     callers: Mapping[str, str] = {}
     scopes: Mapping[str, tuple[str, ...]] = {}
-    issuer: str | None = None
+    issuer: tuple[str, ...] = ()
+    access_token_issuer: tuple[str, ...] = ()
+    id_tokens: bool = False
     audience: tuple[str, ...] = ()
     algorithms: tuple[str, ...] = ()
     caller_claim: str | None = None
-    scope_claim: str | None = None
+    scope_claim: tuple[str, ...] = ()
     groups_claim: str | None = None
     ca: str | None = None
+    servers: tuple[str, ...] = ()
+    distribution_groups: bool | None = None
     base: str = ""
     domain: str = ""
     filter: str = ""

@@ -257,6 +257,24 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "capitals of a person": Difference(
         "Logins", "`Ann@sso` at the provider, and `ann@sso` in `editors` or `approvers`", "two people", "one person"
     ),
+    "name of a person": Difference(
+        "Logins",
+        "the name of a person of `oidc` without `caller_claim`: at Entra ID; at AD FS",
+        "`preferred_username`, which can pass to another person; `sub`",
+        "`oid`; `upn`",
+    ),
+    "distribution groups": Difference(
+        "Logins",
+        "a distribution group of Active Directory, for `ldap` without `distribution_groups`",
+        "counts like a security group",
+        "does not count, nor do the groups that it is in",
+    ),
+    "groups by members": Difference(
+        "Logins",
+        "a group of OpenLDAP that lists a person in `uniqueMember`, and that the person's `memberOf` lacks",
+        "counts only for a person without `memberOf`",
+        "counts",
+    ),
     # -- defaults
     "packed_request": Difference(
         "Defaults",

@@ -170,7 +170,7 @@ BESIDE = {
     "auth audience": '[auth.x]\njwks = "file:k"\nissuer = "i"\n{line}',
     **{
         f"auth {key}": '[auth.x]\njwks = "file:k"\nissuer = "i"\naudience = "a"\n{line}'
-        for key in ("algorithms", "caller_claim", "scope_claim", "ca")
+        for key in ("algorithms", "caller_claim", "scope_claim", "ca", "id_tokens")
     },
     **{
         f"auth {key}": '[auth.x]\noauth2 = "https://x/t"\nid = "u"\nprivate_key = "secret:erp"\n{line}'
@@ -190,6 +190,8 @@ BESIDE = {
     "auth base": '[auth.x]\nldap = "ldaps://dc"\n{line}',
     "auth domain": '[auth.x]\nldap = "ldaps://dc"\nbase = "dc=a"\n{line}',
     "auth filter": '[auth.x]\nldap = "ldaps://dc"\nbase = "dc=a"\n{line}',
+    "auth distribution_groups": '[auth.x]\nldap = "ldaps://dc"\nbase = "dc=a"\n{line}',
+    "auth access_token_issuer": '[auth.x]\noidc = "https://x"\nid = "u"\n{line}',
     "auth oidc": '[auth.x]\nid = "u"\n{line}',
     "auth groups_claim": '[auth.x]\noidc = "https://x"\nid = "u"\n{line}',
     "group": '[auth.corp]\noidc = "https://x"\nid = "u"\n[group.x]\nauth = "corp"\n{line}',

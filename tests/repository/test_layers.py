@@ -59,6 +59,7 @@ IMPORTED_LATE = (
     "esb.config.contracts.schematron_checker",
     "esb.config.contracts.xsd_checker",
     "esb.config.contracts.xsd_converter",
+    "esb.network.callers.ldap_groups",
     "esb.network.callers.ldap_session",
     "esb.testing.config_tests",
     "esb.testing.harness",

@@ -83,11 +83,17 @@ class NoGroup(EsbError):
     code = "C831"
     admin_status = 403
 
+    def __init__(self, user: str, answer: Answer) -> None:
+        person = f"{user} ({answer.alias})" if answer.alias else user
+        lack = "" if answer.groups else ": the provider has named no groups"
+        super().__init__(f"{person} is in no group that has rights here{lack}")
+        self.user = user
+
 
 class Login(Struct, frozen=True):
     """An accepted key or password, by its hash. `user` is empty for the admin key, and for a link, which has the
     `account` of the operating system that asked for it. The user of a provider is `NAME@PROVIDER`, and has the hash of
-    the provider's settings."""
+    the provider's settings; `alias` is the name that such a person types, where NAME is an id."""
 
     user: str
     credential_hash: str
@@ -95,6 +101,7 @@ class Login(Struct, frozen=True):
     provider: str = ""
     groups: tuple[str, ...] = ()
     ends: float = math.inf
+    alias: str = ""
 
 
 async def _ask_nobody(question: Question) -> Answer:
@@ -182,6 +189,6 @@ class LoginCheck:
         user = accounts.name_person(provider, answer.text)
         if provider not in accounts.providers or not accounts.find_groups(provider, answer.groups):
             self.refuse(address, f"none of the person's {len(answer.groups)} groups has a [group.NAME]", user)
-            raise NoGroup(f"{user} is in no group that has rights here")
+            raise NoGroup(user, answer)
         ends = self._clock.now() + PROVIDER_LOGIN_S
-        return Login(user, accounts.providers[provider].settings_hash, "", provider, answer.groups, ends)
+        return Login(user, accounts.providers[provider].settings_hash, "", provider, answer.groups, ends, answer.alias)

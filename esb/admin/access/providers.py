@@ -15,8 +15,10 @@ from esb.config.model import Config, GroupSpec, UserSpec
 from esb.config.person_names import comparable_person, has_typed_names, ignores_capitals
 from esb.engine.bus import Bus
 from esb.errors import Busy, NoCredentials, Unauthorized
-from esb.network.callers.directory import comparable_dn
+from esb.network.callers.claims import is_caller_id
+from esb.network.callers.ldap_names import comparable_dn
 from esb.network.callers.openid import Attempt
+from esb.network.callers.provider import reason_of
 from esb.plugin.callers import Caller, Credentials
 
 
@@ -70,11 +72,13 @@ class Question(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True):
-    """`text` is the name of the person, the address at which an attempt begins, or the reason of a refusal."""
+    """`text` is the name of the person, the address at which an attempt begins, or the reason of a refusal. `alias`
+    is the name that the person types, where that is another one."""
 
     state: Literal["accepted", "refused", "not asked", "unavailable"]
     text: str = ""
     groups: tuple[str, ...] = ()
+    alias: str = ""
 
 
 Ask = Callable[[Question], Awaitable[Answer]]
@@ -95,7 +99,7 @@ async def ask_provider(bus: Bus, question: Question) -> Answer:
     except NoCredentials:
         return Answer("not asked")
     except Unauthorized as error:
-        return Answer("refused", str(error))
+        return Answer("refused", reason_of(error))
     except Busy:
         return Answer("unavailable")
 
@@ -106,4 +110,6 @@ def _accept(bus: Bus, provider: str, caller: Caller) -> Answer:
         bus.services.format.note("capitals of a person", f"auth.{provider}")
     groups = caller.claims.get("groups")
     listed = groups if isinstance(groups, list) else [groups]
-    return Answer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)))
+    typed = caller.claims.get("preferred_username") or caller.claims.get("upn")
+    alias = str(typed) if is_caller_id(typed) and typed != caller.id else ""
+    return Answer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)), alias)

@@ -15,7 +15,8 @@ from esb.admin.access.rights import FIND_PRINCIPAL
 from esb.admin.api.addresses import ACTOR_HEADER
 
 CLAIMED_USER: Final[web.RequestKey[str]] = web.RequestKey("claimed_user")
-"""The user that a login has named. Only a known one: another name may be a misplaced password."""
+"""The user that a login has named. Only one that the configuration or a provider knows: another name may be a misplaced
+password."""
 PAGE_REFUSAL: Final[web.RequestKey[str]] = web.RequestKey("page_refusal")
 """The reason of a refused action of a page, which may respond with a notice in place of the status."""
 _REFUSING: Final = (401, 403)

@@ -17,9 +17,10 @@ from msgspec import Struct
 
 from esb.admin.access.logins import Login, LoginCheck, NoGroup, ProviderDown
 from esb.admin.access.openid_sign_in import OpenIdSignIn
-from esb.admin.access.refusal_audit import CLAIMED_USER
+from esb.admin.access.refusal_audit import CLAIMED_USER, PAGE_REFUSAL
 from esb.admin.access.rights import CSRF_FIELD, FIND_PRINCIPAL, Principal, is_from_other_site, with_grants
 from esb.admin.access.sessions import LINKS, TOKEN_FIELD, Sessions, cookie_name, is_secure
+from esb.admin.access.sign_in_journal import SignInJournal
 from esb.admin.request_parsing import Forbidden
 from esb.clock import Clock
 from esb.config.credentials import hash_key
@@ -50,9 +51,13 @@ RENDER_FORM: Final[web.AppKey[Callable[[SignInForm], str]]] = web.AppKey("render
 
 
 class SignIn:
-    """Authenticates each request. `may_unmask` is false where hidden values are never shown."""
+    """Authenticates each request. `may_unmask` is false where hidden values are never shown. Without a bus there
+    is no `journal`."""
 
-    def __init__(self, logins: LoginCheck, clock: Clock, *, may_unmask: bool) -> None:
+    def __init__(
+        self, logins: LoginCheck, clock: Clock, journal: SignInJournal | None = None, *, may_unmask: bool
+    ) -> None:
+        self._journal = journal
         self._logins = logins
         self._clock = clock
         self._sessions = Sessions(clock)
@@ -74,7 +79,7 @@ class SignIn:
         if (principal := self._find_in_session(token)) is not None:
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
             await _refuse_forgery(request, principal)
-        elif key is not None and (login := await self._logins.authenticate(_read_credentials(request))):
+        elif key is not None and (login := await self._check_header(request)):
             request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
             return _redirect("/login")
@@ -85,6 +90,17 @@ class SignIn:
         else:
             raise web.HTTPUnauthorized
         return await handler(request)
+
+    async def _check_header(self, request: web.Request) -> Login | None:
+        """The use of a key is no sign-in. That of a provider's token or password is."""
+        try:
+            login = await self._logins.authenticate(_read_credentials(request))
+        except NoGroup as error:
+            request[CLAIMED_USER] = error.user
+            raise
+        if login is not None and login.provider and self._journal is not None:
+            await self._journal.record(login, "API", _address(request))
+        return login
 
     def _find_in_session(self, token: str) -> Principal | None:
         session = self._sessions.find(token)
@@ -117,7 +133,7 @@ class SignIn:
         if TOKEN_FIELD not in request.query or request.method != "GET" or LINKS not in request.app:
             return self._form(request, 200)
         if login := request.app[LINKS].redeem(request.query[TOKEN_FIELD]):
-            return self._begin_session(request, login, "/")
+            return await self._begin_session(request, login, "/")
         if self._find_in_session(session_token(request)) is not None:
             return _redirect("/")
         log.warning("admin login from %s refused: the link is used, too old or wrong", _address(request))
@@ -130,12 +146,12 @@ class SignIn:
         try:
             if "state" not in request.query:
                 return await self._openid.begin(request, request.query["with"], page)
-            return self._begin_session(request, *await self._openid.finish(request, _address(request)))
+            return await self._begin_session(request, *await self._openid.finish(request, _address(request)))
         except Unauthorized as error:
             self._logins.refuse(_address(request), str(error))
             return self._form(request, 401, _to_sentence(error), page)
         except (Busy, NoGroup) as error:
-            return self._form(request, 403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page)
+            return self._refuse_at_form(request, error, page)
 
     async def _sign_in(self, request: web.Request) -> web.Response:
         if is_from_other_site(request):
@@ -148,17 +164,25 @@ class SignIn:
         try:
             login = await self._logins.check(secret, _address(request), name.strip().lower())
         except (ProviderDown, NoGroup) as error:
-            return self._form(request, 403 if isinstance(error, NoGroup) else 503, _to_sentence(error), page, name)
+            return self._refuse_at_form(request, error, page, name)
         except Busy:
             return self._form(request, 429, "Too many wrong attempts. Try again in a few seconds.", page, name)
         if login is None:
             text = "The user or the password is wrong." if name else "This is not a key. A password needs a user."
             return self._form(request, 401, text, page, name)
-        return self._begin_session(request, login, page)
+        return await self._begin_session(request, login, page)
 
-    def _begin_session(self, request: web.Request, login: Login, page: str) -> web.Response:
+    def _refuse_at_form(self, request: web.Request, error: Busy | NoGroup, page: str, name: str = "") -> web.Response:
+        if isinstance(error, NoGroup):
+            request[CLAIMED_USER], request[PAGE_REFUSAL] = error.user, str(error)
+            return self._form(request, 403, f"{error} ({error.code}).", page, name)
+        return self._form(request, 503, _to_sentence(error), page, name)
+
+    async def _begin_session(self, request: web.Request, login: Login, page: str) -> web.Response:
         who = f"{login.account}, by a link" if login.account else login.user or "the admin key"
         log.info("admin login from %s as %s", _address(request), who)
+        if self._journal is not None:
+            await self._journal.record(login, "link" if login.account else "page", _address(request))
         self._sessions.end(session_token(request))
         response = _redirect(page)
         response.set_cookie(

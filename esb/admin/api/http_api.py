@@ -40,6 +40,7 @@ from esb.admin.access.rights import (
 )
 from esb.admin.access.sessions import LINKS, SignInLinks, refuse_link
 from esb.admin.access.sign_in import FORM_PATHS, SignIn
+from esb.admin.access.sign_in_journal import SignInJournal
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
     JOURNAL_PATH,
@@ -54,6 +55,7 @@ from esb.admin.api.addresses import (
 )
 from esb.admin.api.members import SCOPE_HEADER, Members
 from esb.admin.api.problem_responses import error_response, problem
+from esb.admin.api.runner import create_runner
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
@@ -119,7 +121,8 @@ class AdminApi:
         self._sign_in = None
         if key is not None or hosts:
             logins = LoginCheck(key, self._read_accounts, clock, failed.inc, self._ask_provider)
-            self._sign_in = SignIn(logins, clock, may_unmask=not hosts or bool(config.bus.unmask))
+            journal = SignInJournal(self._record, clock)
+            self._sign_in = SignIn(logins, clock, journal, may_unmask=not hosts or bool(config.bus.unmask))
 
     def build_application(self) -> web.Application:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard_request])
@@ -348,7 +351,7 @@ def _load_tls(config: Config) -> ssl.SSLContext | None:
 
 @asynccontextmanager
 async def _open_runner(application: web.Application) -> AsyncIterator[web.AppRunner]:
-    runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
+    runner = create_runner(application)
     await runner.setup()
     try:
         yield runner

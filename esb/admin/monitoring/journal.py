@@ -29,14 +29,14 @@ class Journal(TypedDict):
 
 
 class _Attempt(Struct, frozen=True):
-    what: Literal["view payloads", "refused login", "refused request", "backup"]
+    what: Literal["view payloads", "sign in", "refused login", "refused request", "backup"]
     actor: str
     object: str
     why: str = ""
 
 
 def parse_record(body: bytes) -> tuple[OperatorAction, str]:
-    """A view, a refusal or a backup that another process hands in, with its object. Raises BadRequest."""
+    """A view, a sign-in, a refusal or a backup that another process hands in, with its object. Raises BadRequest."""
     try:
         given = msgspec.json.decode(body, type=_Attempt)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

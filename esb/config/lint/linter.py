@@ -143,9 +143,13 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
         diagnostics.add(place, "E610", f"{prefix}{scope!r} is no scope", 'write each on its own: ["a", "b"]')
     if auth is None:
         return
-    if scopes and auth.kind in ("api-key", "users", "certificates") and not auth.check.scopes:
+    if scopes and auth.kind in ("api-key", "users", "certificates", "ldap") and not auth.check.scopes:
         message = f"{prefix}no caller of [auth.{auth.name}] has scopes"
-        diagnostics.add(place, "E610", message, 'add them there: scopes = { CALLER = ["..."] }')
+        owner = "GROUP" if auth.kind == "ldap" else "CALLER"
+        diagnostics.add(place, "E610", message, f'add them there: scopes = {{ {owner} = ["..."] }}')
+    if auth.kind == "ldap" and not scopes and not auth.check.filter:
+        hint = f"demand scopes here, and give them to groups in [auth.{auth.name}]"
+        diagnostics.warn((*source.place, "auth"), "W652", f"{prefix}each account of the directory may send", hint)
     listener = config.listeners.get(source.option("listener") or "")
     if auth.kind == "certificates" and listener is not None and (listener.tls is None or not listener.tls.client_ca):
         message = f"{prefix}its listener does not ask for client certificates"

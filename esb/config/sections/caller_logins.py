@@ -19,15 +19,16 @@ from esb.network.callers.jwt_verifier import ALGORITHMS
 from esb.plugin.registry import Registry
 
 _TOKEN_KEYS: Final = {"issuer", "audience", "caller_claim", "scope_claim", "ca"}
+_OPENID_KEYS: Final = {"groups_claim", "access_token_issuer", *_TOKEN_KEYS - {"issuer"}}
 _DIRECTORY_KEYS: Final = {"base", "domain", "filter"}
 CALLER_KEYS: Final = {
     "api-key": {"api-key", "scopes"},
     "users": {"users", "scopes"},
     "certificates": {"certificates", "scopes"},
-    "jwks": {"jwks", "algorithms", *_TOKEN_KEYS},
+    "jwks": {"jwks", "algorithms", "id_tokens", *_TOKEN_KEYS},
     "introspection": {"introspection", "id", "secret", *_TOKEN_KEYS},
-    "ldap": {"ldap", "user", "password", "caller_claim", "ca", *_DIRECTORY_KEYS},
-    "oidc": {"oidc", "id", "secret", "scope", "algorithms", "groups_claim", *_TOKEN_KEYS - {"issuer"}},
+    "ldap": {"ldap", "user", "password", "caller_claim", "ca", "scopes", "distribution_groups", *_DIRECTORY_KEYS},
+    "oidc": {"oidc", "id", "secret", "scope", "algorithms", *_OPENID_KEYS},
     "plugin": {"plugin", "options"},
 }
 STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
@@ -35,16 +36,24 @@ STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
     "certificates": (dict[str, str], '{ acme = "DNS:erp.acme.example" }'),
     "scopes": (dict[str, tuple[str, ...]], '{ acme = ["orders.write"] }'),
     "audience": (str | tuple[str, ...], '"orders-api"'),
+    "issuer": (str | tuple[str, ...], '"https://login.example.org"'),
+    "access_token_issuer": (str | tuple[str, ...], '"https://sts.windows.net/TENANT/"'),
+    "scope_claim": (str | tuple[str, ...], '["scp", "roles"]'),
+    "ldap": (str | tuple[str, ...], '["ldaps://dc1.example.org", "ldaps://dc2.example.org"]'),
+    "id_tokens": (bool, "true"),
+    "distribution_groups": (bool, "false"),
     "algorithms": (tuple[str, ...], '["RS256"]'),
     "options": (dict[str, Any], '{ url = "..." }'),
 }
 """The keys whose value is not one text, with their type and an example."""
+_FIELDS: Final = {"users": "callers", "certificates": "callers", "ldap": "servers"}
+_DISTINGUISHED_NAME: Final = re.compile(r"[^=]+=.+,.+=.+")
 
 
 def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> CallerCheck:
     """Reads the keys that only these kinds have, and reports their faults."""
     prefix = message_prefix(place)
-    texts = {*_TOKEN_KEYS - {"audience"}, *_DIRECTORY_KEYS, "groups_claim"}
+    texts = {"caller_claim", "groups_claim", "ca", *_DIRECTORY_KEYS}
     fields = {key: content[key] for key in texts if isinstance(content.get(key), str)}
     for key in (key for key in STRUCTURED_KEYS if key in content and key in CALLER_KEYS[kind]):
         shape, example = STRUCTURED_KEYS[key]
@@ -53,7 +62,7 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
         except msgspec.ValidationError:
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" has the wrong type', f"write {key} = {example}")
         else:
-            fields["callers" if key == kind else key] = (value,) if isinstance(value, str) else value
+            fields[_FIELDS.get(key, key)] = (value,) if isinstance(value, str) else value
     main, folder = diagnostics.source_map.main, diagnostics.source_map.folder(place)
     if fields.get("ca") and main is not None and folder != main.folder:
         fields["ca"] = str((folder / fields["ca"]).absolute())
@@ -81,7 +90,7 @@ def with_plugin(spec: AuthSpec, registry: Registry, diagnostics: Diagnostics) ->
 def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
     """The key, the fault and the hint of each."""
     for key in sorted(CALLER_KEYS[kind] - {"scopes", "options"}):
-        if content.get(key) in ("", [], {}):
+        if (value := content.get(key)) in ("", [], {}) or (isinstance(value, list) and "" in value):
             yield key, f'"{key}" is empty', "give it a value"
     if kind in ("jwks", "introspection", "oidc") and content[kind] and not _is_address(kind, str(content[kind])):
         yield kind, f"{kind} is no URL", f'write {kind} = "https://..."'
@@ -102,15 +111,26 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
 
 
 def _find_directory_faults(content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
-    found = re.fullmatch(r"ldaps?://([\w.-]+|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?/?", str(content["ldap"]))
-    if found is None or not 0 < int(found[2] or 1) < 65_536:
+    if not all(map(_is_directory_address, check.servers)):
         yield "ldap", "ldap is no address of a directory", 'write "ldaps://HOST", or "ldap://HOST" for StartTLS'
+    for group in (group for group in check.scopes if not is_distinguished_name(group)):
+        hint = 'write scopes = { "CN=Senders,OU=Groups,DC=example,DC=org" = ["orders.write"] }'
+        yield "scopes", f'"{group}" is not the distinguished name of a group', hint
     if ("user" in content) != ("password" in content):
         yield "ldap", "the account for searches needs both user and password", "add the other one"
     if "user" in content and check.domain:
         yield "domain", "with domain people search under their own name", "leave out domain, or user and password"
     if check.filter and not re.fullmatch(r"\(.*\{user\}.*\)", check.filter):
         yield "filter", "filter does not find an entry by the typed name", 'write filter = "(uid={user})"'
+
+
+def is_distinguished_name(text: str) -> bool:
+    return _DISTINGUISHED_NAME.fullmatch(text) is not None
+
+
+def _is_directory_address(text: str) -> bool:
+    found = re.fullmatch(r"ldaps?://([\w.-]+|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?/?", text)
+    return found is not None and 0 < int(found[2] or 1) < 65_536
 
 
 def _is_address(kind: str, text: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date
@@ -27,6 +28,7 @@ from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 
 MAX_COUNT: Final = 1_000_000_000
 
+_ADDRESS: Final = re.compile(r"(/|https?://)[\w\-.~:/?#\[\]@!$&'()*+,;=%]*", re.ASCII)
 _PLACEMENTS = ("every node", "one node")
 
 
@@ -43,7 +45,19 @@ def with_terms(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]
         context.report_invalid((*place, "sunset"), "sunset is before deprecated", f"write a day from {deprecated} on")
     quota = _read_quota(context, value["quota"], (*place, "quota")) if "quota" in value else None
     rate, burst = limit or (None, None)
-    return replace(spec, limit=rate, burst=burst, quota=quota, deprecated=deprecated, sunset=sunset)
+    ending = replace(spec, limit=rate, burst=burst, quota=quota, deprecated=deprecated, sunset=sunset)
+    return _with_successor(context, ending, value) if "successor" in value else ending
+
+
+def _with_successor(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]) -> SourceSpec:
+    address, place = value["successor"], (*spec.place, "successor")
+    if not isinstance(address, str) or not _ADDRESS.fullmatch(address):
+        context.report_invalid(place, "successor must be a path or a URL", 'write successor = "/v2/orders"')
+    elif spec.option("listener") is None:
+        context.report_invalid(place, f"a {spec.component.name} source cannot tell its senders of it", "leave it out")
+    else:
+        return replace(spec, successor=address)
+    return spec
 
 
 def _read_quota(context: ParseContext, value: Any, place: Place) -> Rate | None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -11,7 +12,7 @@ from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.holidays import FUNCTION, is_named
 from esb.config.sections.option_values import leaves
-from esb.config.sections.users import is_person
+from esb.config.sections.users import check_listed_people, is_person
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 TableKind = Literal["routing", "decision", "lookup", "holidays"]
@@ -64,9 +65,18 @@ def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:
         yield TableUse("holidays", options["table"], (*place, "except"), options)
 
 
+def _list_people(config: Config, uses: Sequence[TableUse]) -> Iterator[tuple[Place, str]]:
+    """Each name in the `editors` and `approvers` of tables and forms."""
+    sections = [(use.place, use.options) for use in uses]
+    sections += [(("template", name), config.raw_values["template"][name]) for name in config.templates]
+    for (place, options), key in product(sections, ("editors", "approvers")):
+        yield from (((*place, key, index), name) for index, name in enumerate(options.get(key, ())))
+
+
 def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
     """Reports editors and approvers who are no users, or who could never change their table."""
     uses = [] if diagnostics.errors else list(find_table_uses(config))
+    check_listed_people(config, _list_people(config, uses), diagnostics)
     approved = {use.name for use in uses if use.options.get("approvers")}
     for use in uses:
         for key in ("editors", "approvers"):

@@ -4,13 +4,15 @@ be a password."""
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from esb.config.credentials import KEY_HASH, PasswordHash
-from esb.config.model import Config, Grant, GroupSpec, UserSpec
+from esb.config.model import Config, Grant, GroupSpec, Place, UserSpec
+from esb.config.person_names import comparable_person, has_typed_names, ignores_capitals
+from esb.config.sections.caller_logins import is_distinguished_name
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 S = TypeVar("S", bound=Grant)
@@ -70,7 +72,7 @@ def check_groups(config: Config, diagnostics: Diagnostics) -> None:
             key, fault, hint = "auth", f"there is no [auth.{group.auth}]", suggest_name(group.auth, config.auth)
         elif (kind := config.auth[group.auth].kind) not in _KINDS_WITH_GROUPS:
             key, fault, hint = "auth", f"[auth.{group.auth}] knows no groups", "name one with ldap or oidc"
-        elif kind == "ldap" and not re.fullmatch(r"[^=]+=.+,.+=.+", group.name):
+        elif kind == "ldap" and not is_distinguished_name(group.name):
             key, fault = "name" if group.name else "auth", "a group of a directory needs its distinguished name"
             hint = 'write name = "CN=Operators,OU=Groups,DC=example,DC=org"'
         else:
@@ -87,6 +89,23 @@ def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
     default = _only_provider(raw_values) or None
     providers = [item.get("auth") or default for item in groups.values() if isinstance(item, Mapping)]
     return name in users or (bool(person) and provider in providers)
+
+
+def check_listed_people(config: Config, listed: Iterable[tuple[Place, str]], diagnostics: Diagnostics) -> None:
+    """Warns of names in `editors` and `approvers` that may stand for another person than was meant, or for nobody."""
+    warned = set()
+    for place, name in listed:
+        if (spec := config.auth.get(name.rpartition("@")[2])) is None or name in config.users:
+            continue
+        if spec.kind == "oidc" and spec.check.caller_claim is None and spec.name not in warned:
+            warned.add(spec.name)
+            message = f'auth "{spec.name}": {name} has rights by name, and the provider decides which claim that is'
+            hint = 'write caller_claim = "oid" for Entra ID, or another claim that nobody can change'
+            diagnostics.warn(spec.place, "W650", message, hint, key=True)
+        is_exact = has_typed_names(config, spec.name) and not ignores_capitals(config, spec.name)
+        if is_exact and name != comparable_person(name):
+            hint = f'write "{comparable_person(name)}"' if spec.kind == "ldap" else "with esb = 2 capitals do not count"
+            diagnostics.warn(place, "W651", f'"{name}" is another person in other capitals', hint)
 
 
 def check_users(users: Mapping[str, UserSpec], diagnostics: Diagnostics) -> None:

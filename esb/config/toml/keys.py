@@ -42,7 +42,7 @@ ROUTE: Final = TEMPLATE_KEYS | frozenset(
         "expires", "retry", "bad", "unmatched", "match", "from", "do", "cases", "to", "off", "paused",
     }
 )  # fmt: skip
-SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset"}) | frozenset(
+SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset", "successor"}) | frozenset(
     {"window", "except", "reply", "once", "every", "auth", "placement", "node", "name", "sender", "digest"}
 )
 TARGET: Final = frozenset(

@@ -268,6 +268,7 @@ def _array_item_schema(kind: type[Struct], section: str) -> Schema:
 
 def _auth_keys() -> Schema:
     structured = {key: {"type": ["object", "array", "string"]} for key in (*STRUCTURED_KEYS, *MAPPING_KEYS)}
+    structured |= {key: {"type": ["boolean"]} for key, (shape, _) in STRUCTURED_KEYS.items() if shape is bool}
     return _described_keys("auth") | _add_descriptions("auth", structured)
 
 

@@ -277,6 +277,8 @@ class BusServices(Services):
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
             same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
+            if config.format != self.config.format:
+                same = {name for name in same if not config.auth[name].checks_callers}
             services.auths = {name: auth for name, auth in self.auths.items() if name in same}
             services._schema_caches = self._schema_caches
         return services
@@ -293,6 +295,7 @@ class BusServices(Services):
                 self.auths[spec.name] = open_auth(
                     spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
                     authenticators=self.registry.authenticators, report=partial(self.gate.report_outage, spec.name),
+                    format=self.format,
                 )  # fmt: skip
                 if spec.keeps_refresh_token:
                     self._stack.push_async_callback(finish_auth, self.auths[spec.name])

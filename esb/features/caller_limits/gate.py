@@ -47,7 +47,7 @@ def guard(
         slots = CallerSlots(path, allowance_of(spec), workers.own_folder is not None)
         limits = CallerLimits(name, spec, slots, bus.clock, zone)
     has_logins = spec.auth is not None and spec.option("listener") is not None
-    if not (limits or has_logins or spec.version or route.checks_versions):
+    if not (limits or has_logins or spec.version or spec.successor or route.checks_versions):
         return accept
     return Gate(route.name, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), context)
 
@@ -142,6 +142,8 @@ class Gate:
             message.on_headers(self._limits.headers(grant))
         if version is not None or self._version is not None:
             message.on_headers(ending_headers(self._version, version))
+        if self._spec.successor:
+            message.on_headers({"Link": f'<{self._spec.successor}>; rel="successor-version"'})
 
     def _refuse(self, limits: CallerLimits, caller: str, grant: Grant) -> OverLimit:
         error = limits.refusal(caller, grant)

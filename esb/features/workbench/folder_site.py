@@ -24,6 +24,7 @@ from esb.admin.access.sign_in import RENDER_FORM, SignIn
 from esb.admin.api.addresses import LOCAL_HOST
 from esb.admin.api.http_api import MAX_BODY_BYTES, Site, add_security_headers, json_response, parse_request
 from esb.admin.api.problem_responses import error_response
+from esb.admin.api.runner import create_runner
 from esb.admin.changes.trial_components import open_components
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import DraftOutdated
@@ -166,7 +167,7 @@ async def serve_folder(file: Path, route: str = "", port: int = 0) -> AsyncItera
         process = TrialProcess()
         stack.push_async_callback(process.close)
         app = _build_application(file, route, process)
-        runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
+        runner = create_runner(app)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, LOCAL_HOST, port).start()

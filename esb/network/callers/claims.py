@@ -19,22 +19,30 @@ LEEWAY_S: Final = 30.0
 MAX_TOKEN_CHARS: Final = 16_384
 MAX_ID_CHARS: Final = 255
 MAX_CACHED_TOKENS: Final = 4096
-_ID_CLAIMS: Final[tuple[str, ...]] = ("sub", "client_id", "azp")
+_ID_CLAIMS: Final[tuple[str, ...]] = ("sub", "client_id", "azp", "appid")
 _SCOPE_CLAIMS: Final = ("scope", "scp")
+_KIND_CLAIMS: Final = ("token_type", "token_use", "typ")
+_ACCESS_KINDS: Final = frozenset({"bearer", "access", "access_token", "at"})
+_ID_KINDS: Final = frozenset({"id", "id_token"})
+_OTHER_KINDS: Final = frozenset({"refresh", "refresh_token", "rt", "offline", "logout", "logout_token", "secevent"})
+_SIGN_IN_CLAIMS: Final = frozenset({"nonce", "at_hash", "c_hash"})
+_LOGOUT_EVENT: Final = "http://schemas.openid.net/event/backchannel-logout"
 
 
 class ClaimRules(Struct, frozen=True, kw_only=True):
-    """A token must have the `issuer` and one of the `audience`, where these are given. `caller_claim` has the id of the
-    caller, and `scope_claim` its scopes; each is a name, or a path with dots."""
+    """A token must have one of the `issuer` and one of the `audience`, where these are given. `caller_claim` has the id
+    of the caller, and `scope_claim` its scopes; each claim is a name, or a path with dots. With `id_tokens`, an ID
+    token counts like an access token."""
 
-    issuer: str | None = None
+    issuer: tuple[str, ...] = ()
     audience: tuple[str, ...] = ()
     caller_claim: str | None = None
-    scope_claim: str | None = None
+    scope_claim: tuple[str, ...] = ()
+    id_tokens: bool = False
 
     def check(self, claims: Mapping[str, Any], clock: Clock) -> float:
         """Returns the seconds for which the token stays valid: infinite without `exp`. Raises Unauthorized."""
-        if self.issuer is not None and claims.get("iss") != self.issuer:
+        if self.issuer and all(claims.get("iss") != issuer for issuer in self.issuer):
             raise Unauthorized("the token is of another issuer")
         named = claims.get("aud")
         if self.audience and not any(one in self.audience for one in (named if isinstance(named, list) else [named])):
@@ -47,6 +55,17 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
             raise Unauthorized("the token has expired")
         return remaining
 
+    def check_kind(self, claims: Mapping[str, Any], header_type: object = None) -> None:
+        """Raises Unauthorized for a token that is no permission to call (RFC 8725, 3.11). No claim marks an ID token at
+        every provider, so that one with the claims of a sign-in and without scopes counts as such."""
+        named = (header_type, *map(claims.get, _KIND_CLAIMS))
+        kinds = {str(kind).lower().removeprefix("application/").removesuffix("+jwt") for kind in named}
+        is_access = bool(kinds & _ACCESS_KINDS or claims.keys() & _SCOPE_CLAIMS)
+        is_id = bool(kinds & _ID_KINDS or (claims.keys() & _SIGN_IN_CLAIMS and not is_access))
+        is_logout = isinstance(events := claims.get("events"), dict) and _LOGOUT_EVENT in events
+        if kinds & _OTHER_KINDS or is_logout or (is_id and not self.id_tokens):
+            raise Unauthorized("the token is no access token")
+
     def caller(self, claims: Mapping[str, Any]) -> Caller:
         """Raises Unauthorized for a token that names no caller."""
         names = _ID_CLAIMS if self.caller_claim is None else (self.caller_claim,)
@@ -54,7 +73,7 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
         identity = str(found) if type(found) is int else found
         if not is_caller_id(identity):
             raise Unauthorized(f"the token names no caller in {' or '.join(names)}")
-        names = _SCOPE_CLAIMS if self.scope_claim is None else (self.scope_claim,)
+        names = self.scope_claim or _SCOPE_CLAIMS
         scopes = dict.fromkeys(scope for name in names for scope in _words(claim_at(claims, name)))
         return storable(Caller(str(identity), tuple(scopes), claims))
 

@@ -3,36 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-import re
+import logging
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from esb.errors import EsbError, NoCredentials, Unauthorized
+from esb.errors import EsbError, NoCredentials, Unavailable
+from esb.message.config_format import ConfigFormat
 from esb.network.callers.claims import is_caller_id
-from esb.network.callers.provider import Outage, Report
+from esb.network.callers.ldap_names import comparable_dn
+from esb.network.callers.provider import Outage, Report, WrongLogin
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 
+log = logging.getLogger("esb.auth")
+
 TIMEOUT_S: Final = 15.0
-"""For all requests of one login."""
+"""For all requests of one login, for each server."""
 MAX_LOGINS: Final = 4
 """Logins at a time. Each takes a thread of the pool that all components share."""
 MAX_PASSWORD_CHARS: Final = 1000
 DEFAULT_FILTER: Final = "(|(uid={user})(sAMAccountName={user})(userPrincipalName={user}))"
 _NAME_ATTRIBUTES: Final = ("sAMAccountName", "uid")
-_DN_TOKEN: Final = re.compile(rb"\\[0-9a-fA-F]{2}|\\.| *[,+=] *", re.DOTALL)
-WRONG_LOGIN: Final = "the user or the password is wrong"
 
 
 class DirectorySettings(Struct, frozen=True, kw_only=True):
     """The keys of an `[auth.NAME]` with `ldap`. Secrets stay references."""
 
     name: str
-    url: str
+    urls: tuple[str, ...]
     base: str
     user: str | None
     password: str | None
@@ -40,6 +44,9 @@ class DirectorySettings(Struct, frozen=True, kw_only=True):
     filter: str
     caller_claim: str | None
     ca: str | None
+    scopes: Mapping[str, tuple[str, ...]]
+    distribution_groups: bool | None
+    format: ConfigFormat
 
 
 class Directory:
@@ -49,9 +56,14 @@ class Directory:
         self, settings: DirectorySettings, secret: Callable[[str], str], folder: Path, report: Report | None
     ) -> None:
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # ldap3 uses old names of pyasn1
+            from esb.network.callers.ldap_groups import GroupRules, GroupSearch
             from esb.network.callers.ldap_session import open_session
 
         self._open_session = open_session
+        rules = GroupRules(settings.format, f"auth.{settings.name}", settings.distribution_groups)
+        self._search_groups = partial(GroupSearch, rules=rules)
+        self._scopes = [(comparable_dn(group), scopes) for group, scopes in settings.scopes.items()]
+        self._urls = settings.urls
         self._settings = settings
         self._secret = secret
         self._folder = folder
@@ -59,24 +71,30 @@ class Directory:
         self._turns = asyncio.Semaphore(MAX_LOGINS)
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """The claims are `dn` and `groups`. Raises Unauthorized and ProviderUnavailable."""
+        """The claims are `dn` and `groups`, and the scopes those of the groups. Raises Unauthorized and
+        ProviderUnavailable."""
         if (login := credentials.basic) is None:
             raise NoCredentials("no user and password were sent", is_usual="authorization" not in credentials.headers)
         name, password = login[0].rpartition("\\")[2].strip(), login[1]
         # A server takes a bind without a password as an anonymous one, and reports success (RFC 4513, 5.1.2).
         if not is_caller_id(name) or not password.strip() or "\0" in password or len(password) > MAX_PASSWORD_CHARS:
-            raise Unauthorized(WRONG_LOGIN)
+            raise WrongLogin
         try:
-            async with asyncio.timeout(TIMEOUT_S), self._turns:
-                caller = await asyncio.to_thread(self._log_in, name, password, self._read_account())
+            async with asyncio.timeout(TIMEOUT_S * len(self._urls)), self._turns:
+                caller = await asyncio.to_thread(self._ask_servers, name, password, self._read_account())
+        except WrongLogin:
+            self._outage.end()
+            raise
         except TimeoutError:
-            raise self._outage.begin(f"no response within {TIMEOUT_S:.0f} s") from None
+            raise self._outage.begin(f"no response within {TIMEOUT_S * len(self._urls):.0f} s") from None
         except EsbError as error:
             raise self._outage.begin(str(error)) from None
         self._outage.end()
-        if caller is None:
-            raise Unauthorized(WRONG_LOGIN)
-        return caller
+        return replace(caller, scopes=self._scopes_of(caller))
+
+    def _scopes_of(self, caller: Caller) -> tuple[str, ...]:
+        own = set(map(comparable_dn, caller.claims["groups"])) if self._scopes else set()
+        return tuple(dict.fromkeys(scope for group, scopes in self._scopes if group in own for scope in scopes))
 
     def _read_account(self) -> tuple[str, str] | None:
         user, password = self._settings.user, self._settings.password
@@ -84,32 +102,34 @@ class Directory:
             return None
         return self._secret(user) if user.startswith("secret:") else user, self._secret(password)
 
-    def _log_in(self, name: str, password: str, account: tuple[str, str] | None) -> Caller | None:
-        """Blocks. The password is always proven for the entry that was found: a name may fit another one than the
-        bind by `user@domain` has meant. Raises Unavailable."""
+    def _ask_servers(self, name: str, password: str, account: tuple[str, str] | None) -> Caller:
+        """Blocks. A server that fails goes to the end of the list. A refused password is not tried at another one,
+        which would count it again towards a lock. Raises WrongLogin and Unavailable."""
+        reasons = []
+        for url in (urls := self._urls):
+            try:
+                return self._log_in(url, name, password, account)
+            except Unavailable as error:
+                reasons.append(str(error))
+                self._urls = (*(other for other in self._urls if other != url), url)
+                if url != urls[-1] and not self._outage.reason:
+                    log.warning("%s of [auth.%s] fails, and the next is asked: %s", url, self._settings.name, error)
+        raise Unavailable("; ".join(sorted(set(reasons))))
+
+    def _log_in(self, url: str, name: str, password: str, account: tuple[str, str] | None) -> Caller:
+        """The password is always proven for the entry that was found: a name may fit another one than the bind by
+        `user@domain` has meant."""
         settings = self._settings
         attributes = _NAME_ATTRIBUTES if settings.caller_claim is None else (settings.caller_claim,)
-        with self._open_session(settings.url, Tls(ca=settings.ca).client(self._folder), settings.base) as session:
+        with self._open_session(url, Tls(ca=settings.ca).client(self._folder), settings.base) as session:
             if account is not None:
                 session.bind_account(*account)
-            elif settings.domain and not session.bind(name if "@" in name else f"{name}@{settings.domain}", password):
-                return None
-            person = session.find_person(settings.filter or DEFAULT_FILTER, name, attributes)
-            if person is None or not session.bind(person.dn, password):
-                return None
+            elif settings.domain:
+                session.bind(name if "@" in name else f"{name}@{settings.domain}", password)
+            if (person := session.find_person(settings.filter or DEFAULT_FILTER, name, attributes)) is None:
+                raise WrongLogin
+            session.bind(person.dn, password)
             if account is not None:
                 session.bind_account(*account)
-            return Caller(person.name(attributes), (), {"dn": person.dn, "groups": session.list_groups(person)})
-
-
-def comparable_dn(name: str) -> str:
-    """One spelling of a distinguished name: case, spaces around separators, and the form of an escape do not count."""
-
-    def respell(found: re.Match[bytes]) -> bytes:
-        token = found[0]
-        if not token.startswith(b"\\"):
-            return token.strip()
-        byte = bytes.fromhex(token[1:].decode()) if len(token) == 3 else token[1:]
-        return b"\\" + byte if byte in b",+=\\" else byte
-
-    return _DN_TOKEN.sub(respell, name.strip().encode(errors="replace")).decode(errors="replace").lower()
+            groups = self._search_groups(session, person).list_groups()
+            return Caller(person.name(attributes), (), {"dn": person.dn, "groups": groups})

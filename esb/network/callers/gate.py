@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import AsyncIterator, Callable, Collection, Hashable
+from contextlib import asynccontextmanager
 from typing import Final
+from weakref import WeakValueDictionary
 
 from esb.clock import Clock
-from esb.errors import Busy, EsbError, NoCredentials, Problem, ScopeMissing, TooManyRefusals, Unauthorized
+from esb.errors import (
+    Busy,
+    EsbError,
+    NoCredentials,
+    Problem,
+    ProviderUnavailable,
+    ScopeMissing,
+    TooManyRefusals,
+    Unauthorized,
+)
+from esb.network.callers.directory import MAX_LOGINS, TIMEOUT_S
+from esb.network.callers.ldap_names import account_key
+from esb.network.callers.provider import reason_of
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.context import Auth
 from esb.redaction import one_line
@@ -16,6 +31,8 @@ from esb.redaction import one_line
 REFUSAL_DELAY_S: Final = 0.5
 MAX_WAIT_S: Final = 5.0
 """A client whose refusals have added up to this wait is refused at once."""
+MAX_PROVEN_USERS: Final = 10_000
+"""The last users of a directory that have logged in are remembered, each with its address."""
 _PRUNE_INTERVAL_S: Final = 1.0
 _RESOLUTION_S: Final = 0.001
 
@@ -69,6 +86,8 @@ class Gate:
         self._clock = clock
         self._delay_s = REFUSAL_DELAY_S if delays else 0.0
         self._slowdown = Slowdown(clock, self._delay_s)
+        self._proven: dict[Hashable, None] = {}
+        self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._outages: dict[str, tuple[str, float]] = {}
         self._logged: dict[str, tuple[float, int]] = {}
 
@@ -94,7 +113,7 @@ class Gate:
                 raise ScopeMissing(caller.id, missing)
         except (Unauthorized, ScopeMissing, TooManyRefusals) as refusal:
             if not is_tentative:
-                await self._refuse(component, credentials.address, refusal)
+                await self._refuse(component, credentials.address, refusal, was_tried=_asks_directory(auth))
             raise
         except Busy as error:
             if not is_tentative:
@@ -123,7 +142,10 @@ class Gate:
         the longest wait both get the same answer."""
         if (login := credentials.basic) is None:
             return await _authenticate(auth, credentials)
+        if _asks_directory(auth):
+            return await self._ask_directory(auth, credentials, login[0])
         user = (id(auth), credentials.address, hash(login[0]))
+        self._require_short_wait(user)
         try:
             caller = await _authenticate(auth, credentials)
         except NoCredentials:
@@ -136,15 +158,53 @@ class Gate:
             await self._clock.sleep(wait)
         return caller
 
-    async def _refuse(self, component: str, address: str, refusal: EsbError) -> None:
-        """Records a refusal, and delays that of a wrong login. Raises TooManyRefusals in place of a long delay."""
+    async def _ask_directory(self, auth: Auth, credentials: Credentials, name: str) -> Caller:
+        """A directory counts each wrong password towards a lock, so that the delays are checked before it is asked, for
+        a few requests of an address at a time. An address that tries many names goes on only with its proven users."""
+        address = credentials.address
+        user = (id(auth), address, hash(account_key(name)))
+        async with self._take_turn(address):
+            self._require_short_wait(user)
+            if user not in self._proven:
+                self._require_short_wait(address)
+            try:
+                caller = await _authenticate(auth, credentials)
+            except Unauthorized:
+                self._slowdown.charge(user)
+                raise
+        self._proven.pop(user, None)
+        self._proven[user] = None
+        if len(self._proven) > MAX_PROVEN_USERS:
+            del self._proven[next(iter(self._proven))]
+        if wait := max(map(self._slowdown.wait_of, (user, (id(auth), address, hash(account_key(caller.id)))))):
+            await self._clock.sleep(wait)
+        return caller
+
+    @asynccontextmanager
+    async def _take_turn(self, address: str) -> AsyncIterator[None]:
+        turns = self._turns.setdefault(address, asyncio.Semaphore(MAX_LOGINS))
+        try:
+            await asyncio.wait_for(turns.acquire(), TIMEOUT_S)
+        except TimeoutError:
+            raise ProviderUnavailable from None
+        try:
+            yield
+        finally:
+            turns.release()
+
+    async def _refuse(self, component: str, address: str, refusal: EsbError, *, was_tried: bool) -> None:
+        """Records a refusal, and delays that of a wrong login. Raises TooManyRefusals in place of a long delay, unless
+        the password `was_tried` at a directory."""
         if isinstance(refusal, NoCredentials):
             if not refusal.is_usual:
                 self._record(component, address, "A312", str(refusal))
         elif not isinstance(refusal, Unauthorized):
             self._record(component, address, refusal.code, str(refusal))
+        elif was_tried and self._slowdown.wait_of(address) >= MAX_WAIT_S:
+            self._record(component, address, "A312", reason_of(refusal))
+            await self._clock.sleep(MAX_WAIT_S)
         else:
-            await self._delay(component, address, "A312", str(refusal))
+            await self._delay(component, address, "A312", reason_of(refusal))
 
     async def _delay(self, component: str, address: str, code: str, reason: str) -> None:
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
@@ -176,6 +236,10 @@ class Gate:
 
 def _route_of(component: str) -> str:
     return component.removeprefix("route.").partition(".")[0]
+
+
+def _asks_directory(auth: Auth) -> bool:
+    return getattr(auth, "asks_directory", False)
 
 
 async def _authenticate(auth: Auth, credentials: Credentials) -> Caller:

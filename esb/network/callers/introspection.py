@@ -18,9 +18,6 @@ from esb.plugin.callers import Caller, Credentials
 CACHE_S: Final = 30.0
 """An active token is not asked for again within this time, so a revoked one works for so long."""
 MAX_OPEN_QUESTIONS: Final = 256
-_KIND_CLAIMS: Final = ("token_type", "token_use", "typ")
-_OTHER_KINDS: Final = frozenset({"refresh", "refresh_token", "offline", "id", "id_token"})
-"""Providers call these tokens active too, and the hint of the request does not bind them."""
 
 
 class Introspection:
@@ -67,8 +64,7 @@ class Introspection:
         self._endpoint.succeed()
         if is_active in (False, "false"):
             raise Unauthorized("the token is not active")
-        if any(str(claims.get(name)).lower() in _OTHER_KINDS for name in _KIND_CLAIMS):
-            raise Unauthorized("the token is no access token")
+        self._rules.check_kind(claims)  # a refresh token is active too, and the hint does not bind the provider
         remaining = self._rules.check(claims, self._clock)
         caller = self._rules.caller({name: value for name, value in claims.items() if value != token})
         self._cache.put(token, caller, self._clock.now() + min(remaining, CACHE_S))

@@ -165,14 +165,22 @@ class JwtVerifier:
         """The claims of a valid token. Raises Unauthorized, and ProviderUnavailable when its key cannot be known."""
         return (await self._verify(token))[0]
 
-    async def _verify(self, token: str) -> tuple[dict[str, Any], float]:
-        signed = self._parse(token)
+    async def read_signed(self, text: str) -> dict[str, Any]:
+        """The claims of a response that the provider has signed. No rule is applied to them. Raises as `verify`."""
+        return await self._read_claims(self._parse(text))
+
+    async def _read_claims(self, signed: CompactSignature) -> dict[str, Any]:
         await self._check_signature(signed)
         try:
-            claims = msgspec.json.decode(signed.payload, type=dict[str, Any])
+            return msgspec.json.decode(signed.payload, type=dict[str, Any])
         except (msgspec.MsgspecError, ValueError, RecursionError):
             raise Unauthorized("the token has no claims") from None
+
+    async def _verify(self, token: str) -> tuple[dict[str, Any], float]:
+        signed = self._parse(token)
+        claims = await self._read_claims(signed)
         remaining = self._rules.check(claims, self._clock)
+        self._rules.check_kind(claims, signed.protected.get("typ"))
         if remaining == math.inf:
             raise Unauthorized("the token has no exp")
         return claims, remaining

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,14 +14,26 @@ from msgspec import Struct
 
 from esb.errors import Unavailable
 from esb.network.callers.claims import is_caller_id
+from esb.network.callers.ldap_names import comparable_dn
+from esb.network.callers.provider import WrongLogin
 from esb.network.ldap_connection import open_ldap
 
 TIMEOUT_S: Final = 5
 """For the connection, and for each response."""
-MAX_GROUPS: Final = 1000
+DN_ATTRIBUTES: Final = ("distinguishedName", "entryDN")
+"""The attributes by which a filter finds an entry by its name: that of Active Directory, and that of RFC 5020."""
 _SIZE_LIMIT, _REFERRAL, _NO_SUCH_OBJECT = 4, 10, 32
+_CLOSED_ROOT: Final = (_SIZE_LIMIT, 11, _NO_SUCH_OBJECT, 50, 53)
+"""The results of a search that the server's limits or access rules do not allow."""
 _REFUSALS: Final = frozenset({19, 48, 49, 50, 53})
 """The results of a bind with a wrong password, or for an account that is locked or has none."""
+_WINDOWS_CODE: Final = re.compile(r"\bdata ([0-9a-fA-F]{3})\b")
+_ACCOUNT_STATES: Final = {
+    "530": "may not sign in at this time", "531": "may not sign in from this machine",
+    "532": "has a password that has expired", "533": "is disabled", "701": "has expired",
+    "773": "must get a new password first", "775": "is locked",
+}  # fmt: skip
+"""Active Directory gives all these the result of a wrong password, and the code of Windows in its text."""
 
 
 class Entry(Struct, frozen=True):
@@ -44,49 +57,51 @@ class Session:
         self._connection = connection
         self._base = base
 
-    def bind(self, name: str, password: str) -> bool:
-        """Whether the password is right. It is sent as bytes, because ldap3 would change a text (SASLprep)."""
+    def bind(self, name: str, password: str) -> None:
+        """Raises WrongLogin. The password is sent as bytes, because ldap3 would change a text (SASLprep)."""
         connection = self._connection
         connection.authentication, connection.user, connection.password = ldap3.SIMPLE, name, password.encode()
         if connection.bind(read_server_info=False):
-            return True
-        if connection.result["result"] in _REFUSALS:
-            return False
-        raise Unavailable(f"a bind has the result {connection.result['description']}")
+            return
+        if connection.result["result"] not in _REFUSALS:
+            raise Unavailable(f"a bind has the result {connection.result['description']}")
+        code = _WINDOWS_CODE.search(connection.result["message"] or "")
+        state = _ACCOUNT_STATES.get(code[1].lower()) if code else None
+        raise WrongLogin(f"the account {name} {state}" if state else "")
 
     def bind_account(self, name: str, password: str) -> None:
-        if not password or not self.bind(name, password):
-            raise Unavailable("it refuses the user and password for its searches")
+        refused = "it refuses the user and password for its searches"
+        if not password:
+            raise Unavailable(refused)
+        try:
+            self.bind(name, password)
+        except WrongLogin as error:
+            raise Unavailable(f"{refused}: {error.reason}") from None
 
     def find_person(self, template: str, name: str, attributes: Sequence[str]) -> Entry | None:
         """The entry of a name; None when there is none, or several."""
         query = template.replace("{user}", escape_filter_chars(name))
-        found = self._search(self._base, query, [*attributes, "memberOf"], most=2, tolerated=(_SIZE_LIMIT,))
+        asked = [*attributes, "memberOf", "objectSid", *DN_ATTRIBUTES]
+        found = self._search(self._base, query, asked, most=2, tolerated=(_SIZE_LIMIT,))
         return found[0] if len(found) == 1 and self._connection.result["result"] == 0 else None
 
-    def list_groups(self, person: Entry) -> list[str]:
-        """The groups of a person, also the groups of those groups. Where the person has no `memberOf`, the groups are
-        searched by their members."""
-        read_parents = self._read_member_of if person.values.get("memberof") else self._search_by_member
-        groups: dict[str, str] = {}
-        waiting = list(person.values.get("memberof") or read_parents(person.dn))
-        while waiting:
-            if (name := waiting.pop()).lower() not in groups:
-                groups[name.lower()] = name
-                waiting += read_parents(name)
-            if len(groups) > MAX_GROUPS:
-                raise Unavailable(f"a person is in more than {MAX_GROUPS} groups")
-        return sorted(groups.values())
+    def find_names(self, query: str) -> list[str]:
+        return [item.dn for item in self._search(self._base, query, ["1.1"])]
 
-    def _read_member_of(self, group: str) -> Sequence[str]:
-        """A group of another domain is on another server."""
-        absent = (_REFERRAL, _NO_SUCH_OBJECT)
-        found = self._search(group, "(objectClass=*)", ["memberOf"], scope=ldap3.BASE, tolerated=absent)
-        return found[0].values.get("memberof", ()) if found else ()
-
-    def _search_by_member(self, member: str) -> Sequence[str]:
-        escaped = escape_filter_chars(member)
-        return [item.dn for item in self._search(self._base, f"(|(member={escaped})(uniqueMember={escaped}))", ["1.1"])]
+    def read_all(
+        self, root: str, names: Sequence[str], dn_attribute: str | None, attributes: Sequence[str]
+    ) -> list[Entry]:
+        """The entries of these names below `root`, without those of other servers. One search finds them by their
+        `dn_attribute`. Those that it misses, as the server's limits or access rules may cause, are read one by one."""
+        found = []
+        if dn_attribute is not None:
+            found = self._search(root, any_of([dn_attribute], names), attributes, tolerated=(_REFERRAL, *_CLOSED_ROOT))
+            if self._connection.result["result"] == _REFERRAL:
+                return []
+        known, absent = {comparable_dn(item.dn) for item in found}, (_REFERRAL, _NO_SUCH_OBJECT)
+        for name in (name for name in names if comparable_dn(name) not in known):
+            found += self._search(name, "(objectClass=*)", attributes, scope=ldap3.BASE, tolerated=absent)
+        return found
 
     def _search(
         self, base: str, query: str, attributes: Sequence[str], *, scope: str = ldap3.SUBTREE, most: int = 0,
@@ -98,6 +113,11 @@ class Session:
         if connection.result["result"] not in (0, *tolerated):
             raise Unavailable(f"a search in {base} has the result {connection.result['description']}")
         return [_to_entry(item) for item in connection.response or () if item["type"] == "searchResEntry"]
+
+
+def any_of(attributes: Sequence[str], values: Sequence[str]) -> str:
+    """A filter for the entries that have one of the values in one of the attributes."""
+    return f"(|{''.join(f'({name}={escape_filter_chars(value)})' for value in values for name in attributes)})"
 
 
 def _to_entry(item: Mapping[str, Any]) -> Entry:

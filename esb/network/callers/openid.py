@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+import re
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -15,6 +16,7 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.errors import ProviderUnavailable, SecretMissing, Unauthorized
+from esb.message.config_format import ConfigFormat
 from esb.network.callers.claims import ClaimRules, check_binding, claim_at, sent_token
 from esb.network.callers.jwt_verifier import DEFAULT_ALGORITHMS, JwtVerifier
 from esb.network.callers.provider import ProviderEndpoint, Report
@@ -25,6 +27,10 @@ DISCOVERY_S: Final = 3600.0
 """The document of the provider is read again after this time."""
 SIGN_IN_DISCOVERY_S: Final = 5.0
 """The same before a browser is sent there: a provider that is down is then reported on our page."""
+_DOCUMENT_PATH: Final = "/.well-known/openid-configuration"
+_ERRORS_OF_ONE_SIGN_IN: Final = ("invalid_grant", "access_denied", "interaction_required", "consent_required")
+_NO_USERINFO: Final = (400, 401, 403, 404, 405)
+_SIGNED: Final = re.compile(rb"[\w-]+\.[\w-]+\.[\w-]*")
 
 
 class OpenIdSettings(Struct, frozen=True, kw_only=True):
@@ -38,9 +44,11 @@ class OpenIdSettings(Struct, frozen=True, kw_only=True):
     audience: tuple[str, ...]
     algorithms: tuple[str, ...]
     caller_claim: str | None
-    scope_claim: str | None
+    scope_claim: tuple[str, ...]
+    access_token_issuer: tuple[str, ...]
     groups_claim: str | None
     ca: str | None
+    format: ConfigFormat
 
 
 class Attempt(Struct, frozen=True):
@@ -60,6 +68,7 @@ class Discovery(Struct, frozen=True):
     token_endpoint: str
     jwks_uri: str
     userinfo_endpoint: str | None = None
+    access_token_issuer: str | None = None  # of AD FS (MS-OIDCE)
     token_endpoint_auth_methods_supported: tuple[str, ...] | None = None
     authorization_response_iss_parameter_supported: bool | None = None
 
@@ -68,6 +77,8 @@ class _Provider(Struct, frozen=True):
     discovery: Discovery
     id_tokens: JwtVerifier
     access_tokens: JwtVerifier
+    tokens: ProviderEndpoint
+    userinfo: ProviderEndpoint | None
 
 
 class OpenIdClient:
@@ -81,9 +92,8 @@ class OpenIdClient:
         self._folder = folder
         self._clock = clock
         self._report = report
-        self._document = self._endpoint(
-            f"{settings.issuer.rstrip('/')}/.well-known/openid-configuration", "oidc", report
-        )
+        self._issuer, document = _split_address(settings.issuer)
+        self._document = self._endpoint(document, "oidc")
         self._provider: _Provider | None = None
         self._asked_at = -math.inf
 
@@ -95,8 +105,6 @@ class OpenIdClient:
         if not self._settings.audience:
             raise Unauthorized(f"[auth.{self._settings.name}] has no audience, so that it takes no tokens")
         claims = await (await self._discover(DISCOVERY_S)).access_tokens.verify(token)
-        if _is_id_token(claims):
-            raise Unauthorized("the token is no access token")
         caller = self._to_caller(claims)
         check_binding(caller, credentials)
         return caller
@@ -121,22 +129,51 @@ class OpenIdClient:
         discovery = provider.discovery
         if issuer != discovery.issuer and (issuer or discovery.authorization_response_iss_parameter_supported):
             raise Unauthorized("the response is of another issuer")
-        tokens = await self._redeem(discovery, attempt, code)
+        tokens = await self._redeem(provider, attempt, code)
         claims = await provider.id_tokens.verify(tokens["id_token"])
         audience = claims["aud"] if isinstance(claims["aud"], list) else [claims["aud"]]
         if claims.get("azp", client if len(audience) == 1 else None) != client:
             raise Unauthorized("the token was issued to another client")
         if claims.get("nonce") != attempt.nonce or not claims.get("sub"):
             raise Unauthorized("the token is not that of this sign-in")
-        if self._read_groups(claims) is None and discovery.userinfo_endpoint and tokens.get("access_token"):
-            headers = {"Authorization": f"Bearer {tokens['access_token']}"}
-            more = await self._endpoint(discovery.userinfo_endpoint, "userinfo_endpoint").ask(headers=headers)
-            if more.get("sub") != claims["sub"]:
-                raise Unauthorized("the provider describes another person than its token")
+        if self._read_groups(claims) is None and tokens.get("access_token"):
+            more = await self._ask_userinfo(provider, tokens["access_token"], claims["sub"])
             claims = {**more, **{name: value for name, value in claims.items() if value is not None}}
         return self._to_caller(claims)
 
-    async def _redeem(self, discovery: Discovery, attempt: Attempt, code: str) -> Mapping[str, Any]:
+    async def _ask_userinfo(self, provider: _Provider, token: str, subject: object) -> Mapping[str, Any]:
+        """Further claims of a person, signed or not. There are none where the endpoint does not take the token: AD FS
+        and Entra ID refuse one that is for an API."""
+        if (endpoint := provider.userinfo) is None:
+            return {}
+        response = await endpoint.fetch(headers={"Authorization": f"Bearer {token}"})
+        if response.status in _NO_USERINFO:
+            endpoint.succeed()
+            return {}
+        if response.status == 200 and _SIGNED.fullmatch(text := response.body.strip()):
+            claims = await self._read_signed(provider, endpoint, text.decode())
+        else:
+            claims = endpoint.read(response)
+        endpoint.succeed()
+        if claims.get("sub") != subject:
+            raise Unauthorized("the provider describes another person than its token")
+        return claims
+
+    async def _read_signed(self, provider: _Provider, endpoint: ProviderEndpoint, text: str) -> dict[str, Any]:
+        """A signed response may lack `iss` and `aud` (OpenID Connect Core, 5.3.2)."""
+        issuer, client = provider.discovery.issuer, self._resolve(self._settings.id)
+        try:
+            claims = await provider.id_tokens.read_signed(text)
+            ClaimRules(issuer=(issuer,), audience=(client,)).check(
+                {"iss": issuer, "aud": client, **claims}, self._clock
+            )
+        except Unauthorized as error:
+            raise endpoint.fail(f"its signed response is refused: {error}") from None
+        return claims
+
+    async def _redeem(self, provider: _Provider, attempt: Attempt, code: str) -> Mapping[str, Any]:
+        """Raises Unauthorized for a refusal that concerns this sign-in only."""
+        discovery, endpoint = provider.discovery, provider.tokens
         client, secret = self._resolve(self._settings.id), self._resolve(self._settings.secret)
         form = {
             "grant_type": "authorization_code", "code": code, "redirect_uri": attempt.redirect_uri,
@@ -150,25 +187,39 @@ class OpenIdClient:
             headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
         else:
             form |= {"client_id": client, **({"client_secret": secret} if secret else {})}
-        endpoint = self._endpoint(discovery.token_endpoint, "token_endpoint")
-        tokens = await endpoint.ask(form, headers)
+        response = await endpoint.fetch(form, headers)
+        if response.error in _ERRORS_OF_ONE_SIGN_IN:
+            raise Unauthorized(f"the provider {self._settings.name} has refused the sign-in {response.cause}")
+        tokens = endpoint.read(response)
         if not isinstance(tokens.get("id_token"), str):
             raise endpoint.fail("its response has no id_token")
+        endpoint.succeed()
         return tokens
 
     def _read_groups(self, claims: Mapping[str, Any]) -> Any:
         """None when the claims say nothing about groups. Raises Unauthorized where the provider has left them out."""
         name = self._settings.groups_claim or "groups"
         groups, left_out = claim_at(claims, name), claims.get("_claim_names")
-        if groups is None and isinstance(left_out, dict) and name in left_out:
+        is_left_out = (isinstance(left_out, dict) and name in left_out) or (name == "groups" and "hasgroups" in claims)
+        if groups is None and is_left_out:
             raise Unauthorized("the person is in more groups than the provider puts into a token")
         return groups
 
     def _to_caller(self, claims: Mapping[str, Any]) -> Caller:
         settings = self._settings
-        name = settings.caller_claim or ("preferred_username" if claims.get("preferred_username") else None)
-        rules = ClaimRules(caller_claim=name, scope_claim=settings.scope_claim)
+        rules = ClaimRules(
+            caller_claim=settings.caller_claim or self._choose_name(claims), scope_claim=settings.scope_claim
+        )
         return rules.caller({**claims, "groups": self._read_groups(claims) or []})
+
+    def _choose_name(self, claims: Mapping[str, Any]) -> str | None:
+        """The claim with the name of a person. Entra ID, known by `tid` and `oid`, forbids its user names for rights:
+        they can pass to another person. AD FS has `upn` only."""
+        usual = "preferred_username" if claims.get("preferred_username") else None
+        better = "oid" if claims.get("tid") and claims.get("oid") else usual or ("upn" if claims.get("upn") else None)
+        if better != usual:
+            self._settings.format.note("name of a person", f"auth.{self._settings.name}")
+        return better if self._settings.format.applies("name of a person") else usual
 
     async def _discover(self, max_age_s: float) -> _Provider:
         """A token can be checked by the last document; its keys have an age limit of their own."""
@@ -183,8 +234,7 @@ class OpenIdClient:
             self._document.succeed()
             self._asked_at = self._clock.now()
             if self._provider is None or self._provider.discovery != discovery:
-                client, audience = (self._resolve(self._settings.id),), self._settings.audience
-                self._provider = _Provider(discovery, *(self._verifier(discovery, one) for one in (client, audience)))
+                self._provider = self._open_provider(discovery)
         return self._provider
 
     def _parse(self, document: Mapping[str, Any]) -> Discovery:
@@ -192,7 +242,7 @@ class OpenIdClient:
             found = msgspec.convert(document, Discovery)
         except msgspec.ValidationError as error:
             raise self._document.fail(f"its document is not that of OpenID Connect: {error}") from None
-        if found.issuer.rstrip("/") != self._settings.issuer.rstrip("/"):
+        if found.issuer.rstrip("/") != self._issuer:
             raise self._document.fail(f"its document names another issuer: {found.issuer!r:.200}")
         schemes = ("https://", "http://") if self._settings.issuer.startswith("http://") else ("https://",)
         for url in (found.authorization_endpoint, found.token_endpoint, found.jwks_uri, found.userinfo_endpoint):
@@ -200,16 +250,25 @@ class OpenIdClient:
                 raise self._document.fail(f"its document has an address without TLS: {url!r:.200}")
         return found
 
-    def _verifier(self, discovery: Discovery, audience: tuple[str, ...]) -> JwtVerifier:
-        rules, algorithms = ClaimRules(issuer=discovery.issuer, audience=audience), self._settings.algorithms
-        keys = self._endpoint(discovery.jwks_uri, "jwks_uri", self._report)
-        return JwtVerifier(keys, rules, self._clock, algorithms or DEFAULT_ALGORITHMS)
+    def _open_provider(self, discovery: Discovery) -> _Provider:
+        settings, client = self._settings, self._resolve(self._settings.id)
+        issuers = (discovery.issuer, *filter(None, [discovery.access_token_issuer]), *settings.access_token_issuer)
+        return _Provider(
+            discovery,
+            self._verifier(discovery, ClaimRules(issuer=(discovery.issuer,), audience=(client,), id_tokens=True)),
+            self._verifier(discovery, ClaimRules(issuer=issuers, audience=settings.audience)),
+            self._endpoint(discovery.token_endpoint, "token_endpoint"),
+            self._endpoint(discovery.userinfo_endpoint, "userinfo_endpoint") if discovery.userinfo_endpoint else None,
+        )
 
-    def _endpoint(self, url: str, title: str, report: Report | None = None) -> ProviderEndpoint:
-        """The failure of one sign-in is no outage to `report`: its code may just be too old."""
+    def _verifier(self, discovery: Discovery, rules: ClaimRules) -> JwtVerifier:
+        keys = self._endpoint(discovery.jwks_uri, "jwks_uri")
+        return JwtVerifier(keys, rules, self._clock, self._settings.algorithms or DEFAULT_ALGORITHMS)
+
+    def _endpoint(self, url: str, title: str) -> ProviderEndpoint:
         settings = self._settings
         return ProviderEndpoint(
-            url, f"{title} of [auth.{settings.name}]", ca=settings.ca, folder=self._folder, report=report
+            url, f"{title} of [auth.{settings.name}]", ca=settings.ca, folder=self._folder, report=self._report
         )
 
     def _resolve(self, value: str | None) -> str:
@@ -219,7 +278,9 @@ class OpenIdClient:
             raise self._document.fail(str(error)) from None
 
 
-def _is_id_token(claims: Mapping[str, Any]) -> bool:
-    """An ID token proves a sign-in to one client, and is no permission to call. No claim marks it at every provider."""
-    is_named = any(str(claims.get(name)).lower() == "id" for name in ("typ", "token_use"))
-    return is_named or (bool({"nonce", "at_hash"} & claims.keys()) and not {"scope", "scp"} & claims.keys())
+def _split_address(address: str) -> tuple[str, str]:
+    """The issuer, and the address of its document. A query stays at the end: with `?appid=` Entra ID names the keys of
+    an application that has its own."""
+    path, mark, query = address.partition("?")
+    issuer = path.removesuffix(_DOCUMENT_PATH).rstrip("/")
+    return issuer, f"{issuer}{_DOCUMENT_PATH}{mark}{query}"

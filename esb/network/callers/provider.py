@@ -4,25 +4,43 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode
+from urllib.parse import unquote, urlencode
 
 import msgspec
+from msgspec import Struct
 
-from esb.errors import EsbError, ProviderUnavailable
+from esb.errors import EsbError, ProviderUnavailable, Unauthorized
 from esb.network.tls import Tls
 from esb.network.tokens import MAX_RESPONSE_BYTES, TIMEOUT_S, send_request
+from esb.plugin.callers import Credentials
+from esb.redaction import one_line
 
 log = logging.getLogger("esb.auth")
 
 MAX_REQUESTS: Final = 4
 """Requests to one endpoint at a time. Each takes a thread of the pool that all components share."""
+MAX_CAUSE_CHARS: Final = 300
 
 
 Report = Callable[[str], None]
 """Gets the text of each failure of a login, and "" when it works again."""
+
+
+class WrongLogin(Unauthorized):
+    """A password that a provider has refused. Its sender always gets the same text. `reason` is for the log, and may
+    say more."""
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__("the user or the password is wrong")
+        self.reason = reason or str(self)
+
+
+def reason_of(refusal: Unauthorized) -> str:
+    """The text of a refusal for the log."""
+    return refusal.reason if isinstance(refusal, WrongLogin) else str(refusal)
 
 
 class Outage:
@@ -51,6 +69,40 @@ class Outage:
         self.reason = ""
 
 
+class Response(Struct, frozen=True):
+    """A refusal has no body. It may have an `error` of RFC 6749, 5.2; `cause` is that with its description."""
+
+    status: int
+    body: bytes
+    error: str = ""
+    cause: str = ""
+
+
+class _Refusal(Struct, frozen=True):
+    error: str
+    error_description: str | None = None
+
+
+def _read_error(body: bytes, secrets: Iterable[str]) -> tuple[str, str]:
+    """The error, and a text for the log. Entra ID ends its description with ids that differ each time."""
+    try:
+        refusal = msgspec.json.decode(body, type=_Refusal)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return "", ""
+    text = ": ".join(filter(None, (refusal.error, refusal.error_description)))
+    for secret in filter(None, secrets):
+        text = text.replace(secret, "***")
+    return refusal.error, f"({one_line(text.partition('Trace ID')[0].strip(), MAX_CAUSE_CHARS)})"
+
+
+def _sent_secrets(form: Mapping[str, str], headers: Mapping[str, str]) -> list[str]:
+    """The values of a request that a provider might repeat in its refusal."""
+    login = Credentials(headers={name.lower(): value for name, value in headers.items()})
+    password = (login.basic or ("", ""))[1]
+    sent = login.headers.get("authorization", "").partition(" ")[2]
+    return [sent, password, unquote(password), *(form.get(name, "") for name in ("client_secret", "token"))]
+
+
 class ProviderEndpoint:
     """One URL of a provider, or `file:PATH`, which answers with a JSON object. `ca` is trusted beside the authorities
     of the system. `title` names the endpoint in the log."""
@@ -65,7 +117,11 @@ class ProviderEndpoint:
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
 
     async def ask(self, form: Mapping[str, str] | None = None, headers: Mapping[str, str] = {}) -> dict[str, Any]:
-        """The response to a GET, or to a POST of the form. Raises ProviderUnavailable."""
+        """The object in the response to a GET, or to a POST of the form. Raises ProviderUnavailable."""
+        return self.read(await self.fetch(form, headers))
+
+    async def fetch(self, form: Mapping[str, str] | None = None, headers: Mapping[str, str] = {}) -> Response:
+        """A response with any status. Raises ProviderUnavailable."""
         try:
             async with asyncio.timeout(TIMEOUT_S), self._turns:
                 status, body = await asyncio.to_thread(self._send, form, headers)
@@ -73,10 +129,17 @@ class ProviderEndpoint:
             raise self.fail(f"no response within {TIMEOUT_S:.0f} s") from None
         except (EsbError, OSError) as error:
             raise self.fail(str(error)) from error
-        if status != 200:
-            raise self.fail(f"it answers with the status {status}")
+        body = body.removeprefix(b"\xef\xbb\xbf")
+        if status == 200:
+            return Response(status, body)
+        return Response(status, b"", *_read_error(body, _sent_secrets(form or {}, headers)))
+
+    def read(self, response: Response) -> dict[str, Any]:
+        """The object in a response of success. Raises ProviderUnavailable."""
+        if response.status != 200:
+            raise self.fail(f"it answers with the status {response.status} {response.cause}".rstrip())
         try:
-            return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=dict[str, Any])
+            return msgspec.json.decode(response.body, type=dict[str, Any])
         except (msgspec.MsgspecError, ValueError, RecursionError):
             raise self.fail("its response is no JSON object") from None
 

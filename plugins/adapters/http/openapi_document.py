@@ -60,7 +60,9 @@ def _header(about: str, kind: str = "string", **schema: Any) -> dict[str, Any]:
 
 
 _LIMIT_HEADERS: Final = {
-    "RateLimit": _header("For each limit: `r` messages are left, and more in `t` seconds"),
+    "RateLimit": _header(
+        "For each limit: `r` messages are left, and all are back in `t` seconds; with `r=0`, the next one is"
+    ),
 }
 _RETRY_AFTER: Final = {"Retry-After": _header("The seconds to wait", "integer")}
 _END_HEADERS: Final = {

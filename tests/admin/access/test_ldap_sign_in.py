@@ -22,7 +22,8 @@ from esb.auth.auths import open_auth
 from esb.cli.client import call_http
 from esb.config.loader import load
 from esb.errors import ProviderUnavailable, Unauthorized
-from esb.network.callers.directory import comparable_dn
+from esb.message.config_format import ConfigFormat
+from esb.network.callers.ldap_names import comparable_dn
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -64,6 +65,9 @@ ENTRIES = "".join([
     person(JOHN, "Doe, John (IT)", uid="john"),
     person("cn=ada", "ada", uid="ada"), person("cn=nils", "nils", uid="nils"),
     person("cn=twin1", "twin1", uid="twin"), person("cn=twin2", "twin2", uid="twin"),
+    person("cn=mia", "mia", uid="mia", memberOf=[f"cn=g{number},{BASE}" for number in range(400)]),
+    *(group(f"g{number}", ["cn=mia"]) for number in range(400)),
+    entry("cn=unique", objectClass="groupOfUniqueNames", cn="unique", uniqueMember=f"cn=mia,{BASE}"),
     group("night", ["cn=ann", JOHN, "cn=operators", "cn=ada"], memberOf=f"cn=operators,{BASE}"),
     group("operators", ["cn=night"], memberOf=f"cn=night,{BASE}"),
 ])  # fmt: skip
@@ -130,6 +134,22 @@ async def test_an_empty_password_a_filter_as_name_and_a_name_of_two_entries_are_
 ) -> None:
     with pytest.raises(Unauthorized, match="the user or the password is wrong"):
         await log_in(tmp_path, configure(slapd), name, password)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+async def test_many_groups_take_few_searches_and_in_format_2_member_of_hides_no_group(
+    slapd: Slapd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
+    format, searches = ConfigFormat(version), []
+    spec = load(write_config(tmp_path, configure(slapd), {}), load_plugins()).auth["corp"]
+    auth = open_auth(spec, Account("of the account"), format=format)
+    import ldap3
+
+    search = ldap3.Connection.search
+    monkeypatch.setattr(ldap3.Connection, "search", lambda *given, **more: searches.append(1) or search(*given, **more))
+    groups = (await auth.authenticate(Credentials(headers=basic("mia")))).claims["groups"]
+    assert (len(groups), f"cn=unique,{BASE}" in groups, len(searches) < 10) == (399 + version, version == 2, True)
+    assert list(format.noted) == [("groups by members", "auth.corp")] * (version == 1)
 
 
 @pytest.mark.parametrize("scheme", ["ldaps", "ldap"])

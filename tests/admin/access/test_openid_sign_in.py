@@ -118,7 +118,7 @@ async def test_a_return_counts_once_and_only_in_the_browser_that_left(bus: PageB
 
 async def test_a_code_works_only_with_the_verifier_of_its_own_attempt(bus: PageBus) -> None:
     first, second = await leave(bus), await leave(bus)
-    assert (await come_back(bus, first.update_query(code=second.query["code"])))[0] == 503
+    assert (await come_back(bus, first.update_query(code=second.query["code"])))[0] == 401
 
 
 async def test_a_code_of_another_issuer_is_not_sent_on(bus: PageBus, provider: IdentityProvider) -> None:

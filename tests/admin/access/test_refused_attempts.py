@@ -32,7 +32,8 @@ async def bus(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
 async def refusals(bus: PageBus) -> list[tuple[str, str, str]]:
     (store,) = (await (await bus.client.get("/audit?limit=1000", headers=bearer("ada"))).json())["stores"]
-    return [(item["what"], item["actor"], item["object"].removesuffix(" from 127.0.0.1")) for item in store["records"]]
+    records = [item for item in store["records"] if item["what"] != "sign in"]
+    return [(item["what"], item["actor"], item["object"].removesuffix(" from 127.0.0.1")) for item in records]
 
 
 async def test_a_refused_login_is_recorded_without_its_secret_or_an_unknown_name(bus: PageBus) -> None:

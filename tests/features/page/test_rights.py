@@ -127,7 +127,7 @@ async def test_the_position_of_a_source_is_a_payload(tmp_path: Path) -> None:
 async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: PageBus) -> None:
     async def list_changes() -> list[Any]:
         actions = (await read(bus, "vera", "/actions?limit=1000"))["actions"]
-        return [item for item in actions if not item["what"].startswith("refused ")]
+        return [item for item in actions if not item["what"].startswith(("refused ", "sign in"))]
 
     ids, before = await list_ids(bus), await list_changes()
     token = await sign_in(bus.client, "", "vera")

@@ -15,7 +15,9 @@ from esb.auth.auths import new_key, open_auth
 from esb.config.model import AuthSpec, CallerCheck
 from esb.errors import SecretMissing
 from esb.network.callers import plugin_check
+from esb.network.callers.directory import MAX_LOGINS
 from esb.network.callers.gate import LOG_PERIOD_S, MAX_LOG_LINES, Gate
+from esb.network.callers.provider import WrongLogin
 
 
 def basic(login: str, encoding: str = "utf-8") -> str:
@@ -146,3 +148,46 @@ async def test_a_plugin_that_fails_admits_nobody(
     for offered in ({"badge": check}, {}):
         assert issubclass(await door.knock("Bearer s3cret", auth=open_auth(spec, door, authenticators=offered)), Busy)
     assert caplog.text.count('the authenticator "badge" cannot be used') == 2 and "s3cret" not in caplog.text
+
+
+class CountingDirectory:
+    """Takes each name with the password "right" for ann's, and counts the wrong passwords."""
+
+    asks_directory = True
+    wrong = 0
+
+    async def authenticate(self, credentials: Credentials) -> Caller:
+        await asyncio.sleep(0)
+        if credentials.basic[1] != "right":
+            self.wrong += 1
+            raise WrongLogin("the account is locked")
+        return Caller("ann")
+
+
+async def test_a_password_that_gets_429_is_not_tried_at_a_directory_in_any_spelling(door: Door, caplog: Any) -> None:
+    directory = CountingDirectory()
+    found = await asyncio.gather(*(door.knock(basic("ann:right"), auth=directory) for _ in range(30)))
+    assert (found, door.clock.sleeps) == (["ann"] * 30, [])
+    found = await asyncio.gather(*(door.knock(basic("ann:wrong"), auth=directory) for _ in range(30)))
+    assert (found.count(WrongLogin), found.count(TooManyRefusals)) == (directory.wrong, 30 - directory.wrong)
+    assert directory.wrong < 10 + MAX_LOGINS and "the account is locked" in caplog.text
+    for name in ("ANN", "x\\ann", " ann ", "ann@example.org", "\uff41nn", "änn"):
+        assert await door.knock(basic(f"{name}:right"), auth=directory) == TooManyRefusals, name
+
+
+async def test_another_name_of_the_same_account_waits_too(door: Door) -> None:
+    directory = CountingDirectory()
+    await door.knock(basic("ann:wrong"), auth=directory)
+    assert (await door.knock(basic("a.miller:right"), auth=directory), door.clock.sleeps) == ("ann", [0.5, 0.5])
+
+
+async def test_an_address_that_tries_many_names_at_a_directory_goes_on_only_with_its_proven_users(door: Door) -> None:
+    directory = CountingDirectory()
+    await door.knock(basic("ann:right"), auth=directory)
+    found = [await door.knock(basic(f"user{number}:wrong"), auth=directory) for number in range(20)]
+    assert (found, directory.wrong) == ([WrongLogin] * 10 + [TooManyRefusals] * 10, 10)
+    assert [await door.knock(basic(f"{name}:right"), auth=directory) for name in ("ann", "bob")] == [
+        "ann",
+        TooManyRefusals,
+    ]
+    assert await door.knock(basic("bob:right"), "10.0.0.2", auth=directory) == "ann"

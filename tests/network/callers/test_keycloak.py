@@ -1,16 +1,21 @@
-"""JWT and introspection with a real provider. Only `make soak` runs this."""
+"""Sign-in, JWT and introspection with a real provider. Only `make soak` runs this."""
 
 from __future__ import annotations
 
+import html
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import aiohttp
 import pytest
 from support.bus_process import BusProcess
+from support.page_bus import open_page_bus
 from support.ports import free_port
+from support.recipes import recipe
 from support.servers.keycloak import SECRET, Keycloak, running_keycloak
 from support.waiting import until
 
@@ -51,7 +56,7 @@ def client(name: str, audience: str = "orders-api", **attributes: str) -> dict[s
     }  # fmt: skip
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def keycloak() -> Iterator[Keycloak]:
     clients = [
         client("orders-api"),
@@ -61,8 +66,58 @@ def keycloak() -> Iterator[Keycloak]:
         client("brief", **{"access.token.lifespan": "1"}),
     ]
     scope = {"name": "orders.write", "protocol": "openid-connect", "attributes": {"include.in.token.scope": "true"}}
-    with running_keycloak({"clients": clients, "clientScopes": [scope]}) as server:
+    with running_keycloak(
+        {"clients": clients, "clientScopes": [scope, {"name": "profile", "protocol": "openid-connect"}]}
+    ) as server:
         yield server
+
+
+async def test_the_recipe_of_the_manual_signs_a_browser_in_also_by_a_signed_userinfo(
+    keycloak: Keycloak, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SSO_SECRET", SECRET)
+    keycloak.administer("POST", "/plant/groups", {"name": "operators"})
+    for name, groups in (("ann", ["/operators"]), ("nils", [])):
+        about = {"email": f"{name}@example.org", "firstName": name, "lastName": name, "groups": groups}
+        password = [{"type": "password", "value": SECRET}]
+        keycloak.administer(
+            "POST", "/plant/users", {"username": name, "enabled": True, "credentials": password, **about}
+        )
+    text = recipe("Keycloak").replace("https://login.example.org/realms/corp", keycloak.issuer)
+    async with open_page_bus(tmp_path, text) as bus:
+        bus.harness.bus.clock.advance(time.time() - bus.harness.bus.clock.now())
+        for is_in_token in ("true", "false"):
+            own = register_esb(keycloak, f"{bus.url}/login", is_in_token)
+            assert "ann@sso · operator" in await sign_in(bus.url, "Ann")
+            assert "nils@sso is in no group" in await sign_in(bus.url, "nils")
+            keycloak.administer("PUT", own, {"secret": "another one"})
+            assert "cannot be reached or used" in await sign_in(bus.url, "ann")
+            assert "_client" in bus.harness.bus.services.gate.outages()["sso"]
+            keycloak.administer("DELETE", own)
+
+
+def register_esb(keycloak: Keycloak, redirect_uri: str, is_in_token: str) -> str:
+    """Returns the path of the client."""
+    claim = {"claim.name": "groups", "full.path": "true", "id.token.claim": is_in_token, "userinfo.token.claim": "true"}
+    name = {"claim.name": "preferred_username", "user.attribute": "username", "id.token.claim": "true"}
+    mappers = [
+        {"name": kind, "protocol": "openid-connect", "protocolMapper": f"oidc-{kind}-mapper", "config": config}
+        for kind, config in (("group-membership", claim), ("usermodel-property", name))
+    ]
+    own = {"id": str(uuid4()), "clientId": "esb", "secret": SECRET, "redirectUris": [redirect_uri]}
+    signed = {"attributes": {"user.info.response.signature.alg": "RS256"}, "defaultClientScopes": ["profile"]}
+    keycloak.administer("POST", "/plant/clients", {**own, **signed, "protocolMappers": mappers})
+    return f"/plant/clients/{own['id']}"
+
+
+async def sign_in(url: str, name: str) -> str:
+    """The page of esb on which a browser ends. Browsers send secure cookies to the loopback without TLS too."""
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True, quote_cookie=False)) as browser:
+        form = await browser.get(f"{url}/login?with=sso")
+        action = html.unescape((await form.text()).partition(' action="')[2].partition('"')[0])
+        cookies = "; ".join(line.partition(";")[0] for line in form.headers.getall("Set-Cookie"))
+        login = {"username": name, "password": SECRET}
+        return await (await browser.post(action, data=login, headers={"Cookie": cookies})).text()
 
 
 def replace_rsa_key(keycloak: Keycloak) -> None:

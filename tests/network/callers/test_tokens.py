@@ -40,7 +40,7 @@ def provider(clock: SkippingClock) -> Iterator[IdentityProvider]:
 
 
 def verifier(provider: IdentityProvider, clock: SkippingClock, *algorithms: str, **rules: Any) -> JwtVerifier:
-    usual = ClaimRules(issuer=provider.issuer, audience=(provider.audience,), **rules)
+    usual = ClaimRules(issuer=(provider.issuer,), audience=(provider.audience,), **rules)
     return JwtVerifier(ProviderEndpoint(provider.jwks_url, "jwks"), usual, clock, algorithms or ["RS256"])
 
 
@@ -54,7 +54,7 @@ def introspection(provider: IdentityProvider, clock: SkippingClock, **rules: Any
 def check(request: pytest.FixtureRequest, provider: IdentityProvider, clock: SkippingClock) -> Check:
     if request.param == "jwt":
         return verifier(provider, clock)
-    return introspection(provider, clock, issuer=provider.issuer, audience=(provider.audience,))
+    return introspection(provider, clock, issuer=(provider.issuer,), audience=(provider.audience,))
 
 
 async def log_in(check: Check, token: str, **more: Any) -> Caller:
@@ -177,7 +177,7 @@ async def test_the_cache_is_bounded(provider: IdentityProvider, clock: SkippingC
 async def test_other_claims_can_name_the_caller_and_its_scopes(
     provider: IdentityProvider, clock: SkippingClock
 ) -> None:
-    check = verifier(provider, clock, caller_claim="https://example.org/id", scope_claim="realm_access.roles")
+    check = verifier(provider, clock, caller_claim="https://example.org/id", scope_claim=("realm_access.roles",))
     token = provider.token(**{"https://example.org/id": "shop"}, realm_access={"roles": ["partner"]}, scope="other")
     caller = await log_in(check, token)
     assert (caller.id, caller.scopes) == ("shop", ("partner",))
@@ -374,3 +374,39 @@ async def test_our_own_wrong_secret_is_not_the_fault_of_the_caller(
     provider.client_secret = "changed"
     with pytest.raises(ProviderUnavailable):
         await log_in(check, provider.opaque_token())
+
+
+async def test_no_id_refresh_or_logout_token_passes_for_an_access_token(
+    check: Check, provider: IdentityProvider
+) -> None:
+    logout = {"http://schemas.openid.net/event/backchannel-logout": {}}
+    named = [{"typ": kind, "scope": "a"} for kind in ("ID", "Refresh", "Offline", "Logout")]
+    for fields in (*named, {"token_use": "id"}, {"nonce": "n"}, {"at_hash": "h"}, {"events": logout}):
+        assert await refusal(check, provider.token(**fields)) == "the token is no access token", fields
+    for fields in ({"typ": "Bearer", "nonce": "n"}, {"scp": "a", "nonce": "n"}, {"token_use": "access"}):
+        assert (await log_in(check, provider.token(**fields))).id == "acme"
+
+
+async def test_a_header_can_name_the_kind_and_id_tokens_can_be_allowed(
+    provider: IdentityProvider, clock: SkippingClock
+) -> None:
+    check = verifier(provider, clock, id_tokens=True)
+    assert (await log_in(check, provider.token(typ="ID", nonce="n"))).id == "acme"
+    for token in (provider.token({"typ": "application/logout+JWT"}), provider.token(typ="Refresh")):
+        assert await refusal(check, token) == "the token is no access token"
+
+
+async def test_a_token_has_one_of_several_issuers(provider: IdentityProvider, clock: SkippingClock) -> None:
+    check = introspection(provider, clock, issuer=("https://a/", "https://b/"))
+    assert (await log_in(check, provider.token(iss="https://b/", sub=None, appid="shop"))).id == "shop"
+    assert await refusal(check, provider.token(iss="https://b")) == "the token is of another issuer"
+
+
+async def test_the_error_of_an_introspection_is_logged_without_the_token(
+    provider: IdentityProvider, clock: SkippingClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    token = provider.opaque_token()
+    provider.answers["/introspect"] = 401, {"error": "invalid_client", "error_description": f"for {token}"}
+    with pytest.raises(ProviderUnavailable):
+        await log_in(introspection(provider, clock), token)
+    assert caplog.messages[-1].endswith("401 (invalid_client: for ***)")

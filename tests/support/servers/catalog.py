@@ -74,6 +74,12 @@ SERVERS = {
     ),
     "redis": Server("redis-server", "usr/bin/redis-server", ("redis-server",), ("redis_server",)),
     "samba": Server("samba", "usr/sbin/smbd", ("smbd", "pdbedit", "smbpasswd"), ("samba",)),
+    "samba_dc": Server(
+        "samba samba-ad-provision samba-dsdb-modules samba-vfs-modules",
+        "usr/share/samba/setup/provision.ldif",
+        ("samba", "samba-tool"),
+        ("domain_controller",),
+    ),
     "seaweedfs": Server("", "usr", ("weed",), ("seaweedfs",), "seaweedfs", is_shared=True),
     "slapd": Server("slapd", "usr/sbin/slapd", ("slapd", "slapadd"), ("slapd",)),
     "socat": Server("socat", "usr/bin/socat", ("socat",)),

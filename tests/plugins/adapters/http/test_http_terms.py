@@ -53,7 +53,7 @@ from = { http = "POST /slow", limit = "0.5/s", reply = "from:out" }
 to = ["out"]
 [route.orders]
 from = [
-  { http = "POST /v1/orders", auth = "partners", deprecated = 2030-01-01, sunset = 2030-03-31 },
+  { http = "POST /v1/orders", auth = "partners", deprecated = 2030-01-01, sunset = 2030-03-31, successor = "/v2/orders" },
   { http = "POST /v2/orders", auth = "partners" },
 ]
 to = ["out"]
@@ -153,6 +153,7 @@ async def test_an_old_path_announces_its_end_and_is_gone_after_its_last_day(tmp_
         client.bus.clock.advance(1)
         old, new = await client.post("/v1/orders"), await client.post("/v2/orders")
         assert (old.status, terms(old), new.status, terms(new)) == (410, ending, 202, {})
+        assert (old.headers["Link"], "Link" in new.headers) == ('</v2/orders>; rel="successor-version"', False)
         days = [date(2030, 1, 1), date(2030, 3, 31), date(2030, 4, 1)]
         warned = [[item.code for item in check_source_sunsets(client.bus.bus.config, day)] for day in days]
         assert warned == [[], ["W356"], ["W357"]]

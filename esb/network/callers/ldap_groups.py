@@ -1,0 +1,109 @@
+"""Finds the groups of a person in a directory. One search reads a whole level of nested groups, so that the time does
+not grow with their number. The matching rule "in chain" of Active Directory is not used: it takes too long in a large
+domain, and also leads through distribution groups. All calls block."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+
+from esb.errors import Unavailable
+from esb.message.config_format import ConfigFormat
+from esb.network.callers.ldap_names import comparable_dn
+from esb.network.callers.ldap_session import DN_ATTRIBUTES, Entry, Session, any_of
+
+MAX_GROUPS: Final = 1000
+NAMES_IN_SEARCH: Final = 200
+"""OpenLDAP returns 500 entries at most, unless it is told otherwise."""
+_SECURITY_FLAG: Final = 0x8000_0000
+_GROUP_ATTRIBUTES: Final = ("memberOf", "groupType")
+_ESCAPE: Final = re.compile(r"\\.")
+
+
+class GroupRules(Struct, frozen=True):
+    """`counts_distribution` is None where the format decides. `place` names the section in the notes of format 1."""
+
+    format: ConfigFormat
+    place: str
+    counts_distribution: bool | None
+
+
+class GroupSearch:
+    """Each method raises Unavailable."""
+
+    def __init__(self, session: Session, person: Entry, rules: GroupRules) -> None:
+        self._session = session
+        self._person = person
+        self._rules = rules
+        self._dn_attribute = next((name for name in DN_ATTRIBUTES if person.values.get(name.lower())), None)
+
+    def list_groups(self) -> list[str]:
+        """The groups of the person, and the groups of those groups."""
+        person, rules = self._person, self._rules
+        direct = person.values.get("memberof", ())
+        takes_both = rules.format.applies("groups by members")
+        if direct and person.values.get("objectsid"):  # in Active Directory, memberOf is complete
+            return self._walk(direct)
+        if takes_both or not direct:
+            return self._walk(
+                [*direct, *self._search_by_members([person.dn])], by_members=True, by_member_of=takes_both
+            )
+        groups = self._walk(direct)
+        with suppress(Unavailable):  # format 1 does not need this search
+            if not rules.format.is_noted(rules.place) and set(self._search_by_members([person.dn])) - set(groups):
+                rules.format.note("groups by members", rules.place)
+        return groups
+
+    def _walk(self, level: Sequence[str], *, by_members: bool = False, by_member_of: bool = True) -> list[str]:
+        seen: set[str] = set()
+        groups: list[str] = []
+        while new := {name.lower(): name for name in level if name.lower() not in seen}:
+            seen |= new.keys()
+            if len(seen) > MAX_GROUPS:
+                raise Unavailable(f"a person is in more than {MAX_GROUPS} groups")
+            entries = [entry for entry in self._read(list(new.values())) if self._counts(entry)]
+            names = [entry.dn for entry in entries]
+            groups += names
+            level = [parent for entry in entries for parent in entry.values.get("memberof", ()) if by_member_of]
+            level += self._search_by_members(names) if by_members else ()
+        return sorted(groups)
+
+    def _counts(self, group: Entry) -> bool:
+        """The members of a distribution group are often chosen by its owner, or by themselves."""
+        kind, rules = next(iter(group.values.get("grouptype", ())), ""), self._rules
+        if not kind.removeprefix("-").isdecimal() or int(kind) & _SECURITY_FLAG:
+            return True
+        if rules.counts_distribution is not None:
+            return rules.counts_distribution
+        rules.format.note("distribution groups", rules.place)
+        return not rules.format.applies("distribution groups")
+
+    def _read(self, names: Sequence[str]) -> Iterator[Entry]:
+        """The entry of each group. It has no values when the group is on another server."""
+        by_root = defaultdict(list)
+        for name in names:
+            by_root[_root_of(name)].append(name)
+        for root, part in ((root, part) for root, listed in by_root.items() for part in _batches(listed)):
+            found = self._session.read_all(root, part, self._dn_attribute, _GROUP_ATTRIBUTES)
+            values = {comparable_dn(entry.dn): entry.values for entry in found}
+            yield from (Entry(name, values.get(comparable_dn(name), {})) for name in part)
+
+    def _search_by_members(self, members: Sequence[str]) -> list[str]:
+        queries = [any_of(["member", "uniqueMember"], part) for part in _batches(members)]
+        return [name for query in queries for name in self._session.find_names(query)]
+
+
+def _batches(names: Sequence[str]) -> list[Sequence[str]]:
+    return [names[at : at + NAMES_IN_SEARCH] for at in range(0, len(names), NAMES_IN_SEARCH)]
+
+
+def _root_of(name: str) -> str:
+    """The domain of an entry, or else the last part of its name. Groups need not be below `base`."""
+    parts = _ESCAPE.sub("__", name).split(",")
+    first = next((at for at, part in enumerate(parts) if part.strip().lower().startswith("dc=")), len(parts) - 1)
+    return name[sum(len(part) + 1 for part in parts[:first]) :].strip()

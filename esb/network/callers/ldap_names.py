@@ -1,0 +1,29 @@
+"""The spellings of names that a directory takes for the same one."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from typing import Final
+
+_DN_TOKEN: Final = re.compile(rb"\\[0-9a-fA-F]{2}|\\.| *[,+=] *", re.DOTALL)
+
+
+def account_key(typed: str) -> str:
+    """One key for the ways to type a name: directories ignore capitals, blanks, accents, and the domain before or
+    behind it. Different people may have one key, so that it is only good for delays."""
+    name = unicodedata.normalize("NFKD", typed).rpartition("\\")[2].partition("@")[0]
+    return "".join(filter(str.isalnum, name.casefold()))
+
+
+def comparable_dn(name: str) -> str:
+    """One spelling of a distinguished name: case, spaces around separators, and the form of an escape do not count."""
+
+    def respell(found: re.Match[bytes]) -> bytes:
+        token = found[0]
+        if not token.startswith(b"\\"):
+            return token.strip()
+        byte = bytes.fromhex(token[1:].decode()) if len(token) == 3 else token[1:]
+        return b"\\" + byte if byte in b",+=\\" else byte
+
+    return _DN_TOKEN.sub(respell, name.strip().encode(errors="replace")).decode(errors="replace").lower()
