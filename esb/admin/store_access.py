@@ -6,13 +6,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.request_parsing import BusNotRunning
 from esb.admin.store.backup import back_up_open
+from esb.admin.store.journal_offline import commit_offline
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_reader
@@ -93,11 +96,23 @@ def writable_access(store: Store) -> StoreAccess:
 
 
 @contextmanager
-def open_read_access(data: Path) -> Iterator[StoreAccess]:
+def open_read_access(data: Path, seconds: float = 30.0) -> Iterator[StoreAccess]:
     """Read-only access to the store of a stopped or running bus. Raises StoreError."""
-    with open_reader(data) as reader:
+    with open_reader(data, seconds=seconds) as reader:
 
         async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
             return reader.query(call, *arguments, **options)
 
         yield StoreAccess(node=reader.node(), query=query, bodies=BodyFiles(data / "bodies", durable=True))
+
+
+@contextmanager
+def open_view_access(data: Path, now: float) -> Iterator[StoreAccess]:
+    """Access for a request that only looks, and records that in the journal. The store of the stopped bus is not
+    started. Raises StoreError."""
+
+    async def record(change: Callable[[Transaction], None]) -> None:
+        commit_offline(data, change, now)
+
+    with open_read_access(data, inf) as access:
+        yield replace(access, act=record)

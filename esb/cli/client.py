@@ -48,7 +48,7 @@ class ApiError(EsbError):
         self.code = code
 
 
-REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None, "/audit/verify": None}
+REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None, "/subject/keys": None, "/audit/verify": None}
 """The time for a response where it is not five minutes; None means no limit."""
 WAIT_NOTICE_S = 1.0
 """Seconds of waiting for a bus after which a notice is printed."""

@@ -98,10 +98,14 @@ def make_finding(subject: str, good: bool, text: str, *, warn: bool = False) -> 
     return {"what": subject, "state": "good" if good else "warning" if warn else "bad", "said": text}
 
 
+def make_unchecked(subject: str, text: str) -> Finding:
+    return {"what": subject, "state": "unchecked", "said": text}
+
+
 def _check_safety(config: Config, registry: Registry) -> list[Finding]:
     unchecked = "not checked: no port is open to other machines; behind a proxy, check it yourself"
     return [
-        make_finding(name, True, unchecked)
+        make_unchecked(name, unchecked)
         if gaps is None
         else make_finding(name, not gaps, f"{', '.join(gaps)}: {RULES[name]}" if gaps else "met", warn=True)
         for name, gaps in find_gaps(config, registry).items()
@@ -119,8 +123,10 @@ def _check_machine(folder: Path) -> list[Finding]:
         make_finding(
             "file system",
             not NETWORK_FILE_SYSTEMS.fullmatch(kind),
-            f"{kind or 'unknown'} (the store needs a local file system)",
-        ),
+            f"{kind} (the store needs a local file system)",
+        )
+        if kind
+        else make_unchecked("file system", "unknown (the store needs a local file system)"),
         make_finding("open files", files >= 1024, f"limit {files}; esb needs 1024 (ulimit -n)", warn=True),
         make_finding(
             "clock", 2025 <= year < 2100, "plausible" if 2025 <= year < 2100 else (f"the year is {year}: set the clock")
@@ -140,7 +146,7 @@ def _check_stores(config: Config) -> list[Finding]:
     """Findings about the store of the bus and the stores of its workers."""
     folders = find_stores(config.data_folder)
     if not folders:
-        return [make_finding("store", True, "not there yet: the first start creates it")]
+        return [make_unchecked("store", "not there yet: the first start creates it")]
     return [
         item
         for number, folder in folders.items()
@@ -229,4 +235,6 @@ def _check_target(config: Config, name: str) -> Finding:
         response: Probed = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
     except (OSError, EsbError) as error:
         return make_finding(f"target {name}", False, str(error))
-    return make_finding(f"target {name}", response["ok"] is not False, str(response["said"]))
+    if response["ok"] is None:
+        return make_unchecked(f"target {name}", str(response["said"]))
+    return make_finding(f"target {name}", response["ok"], str(response["said"]))

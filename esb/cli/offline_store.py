@@ -19,19 +19,24 @@ from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import log_offline
-from esb.admin.store_access import open_read_access, writable_access
+from esb.admin.store_access import open_read_access, open_view_access, writable_access
 from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
+from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
+from esb.engine.store.store import Store
 from esb.errors import StoreError, StoreLocked, Unauthorized
 from esb.hooks import call_hook, esb_cli
+
+LOOKING_PATHS = ("/replan", "/try", "/subject/find", "/subject/export")
+"""Requests that are posted, and change nothing."""
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -102,10 +107,26 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
     try:
         if path == "/backup" and _is_older(config.data_folder):
             return _back_up_unchanged(config.data_folder, parse_folder(request))
+        if _only_looks(endpoint, request) and not _is_older(config.data_folder):
+            with open_view_access(config.data_folder, SystemClock().now()) as access:
+                return await endpoint.handler(ControlBus(config, access, None), request)
         async with open_store(config.data_folder, clock=SystemClock()) as store:
+            await _keep_clock_unconfirmed(config, store)
             return await endpoint.handler(ControlBus(config, writable_access(store), None), request)
     except StoreLocked as error:
         raise ConnectionError(str(error)) from error
+
+
+def _only_looks(endpoint: Endpoint, request: Mapping[str, Any]) -> bool:
+    return endpoint.method == "GET" or endpoint.path in LOOKING_PATHS or bool(request.get("dry_run"))
+
+
+async def _keep_clock_unconfirmed(config: Config, store: Store) -> None:
+    """Opening the store has saved the time, so the next start would not see a jump of the clock."""
+    if config.bus.clock_jump == "hold":
+        if jump := store.start.clock_jump:
+            await store.pauses.set_pause("clock", "", reason=f"jumped by {jump:.0f} s", by="bus")
+        store.maintenance.set_clock_unconfirmed(any(item.scope == "clock" for item in await store.read(read_pauses)))
 
 
 def _parse_request(endpoint: Endpoint, request: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -138,7 +138,7 @@ def test_the_doctor_shows_open_items_as_warnings(tmp_path, monkeypatch, user, st
     assert (output.exit_code, states["own account"], states["egress"]) == (0, state, "warning")
     text = CliRunner().invoke(esb, ["doctor", "-f", str(tmp_path)]).stdout
     assert "warning\tsafety: store encryption\tnot set: set [bus] encrypt" in text
-    assert "safety: known senders\tnot checked: no port is open" in text
+    assert "unchecked\tsafety: known senders\tnot checked: no port is open" in text
 
 
 def test_a_store_that_is_still_readable_is_an_open_item(tmp_path):

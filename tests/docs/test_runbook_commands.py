@@ -68,6 +68,7 @@ ENDS = {
     "esb new route --openapi shop.yaml --operation createOrder --target erp": 2,
     "esb rollback": 1,
     "esb subject find customer=4711": 2,
+    "esb subject keys customer": 2,
     'esb subject export customer=4711 --unmask --why "request of access"': 2,
     'esb subject erase customer=4711 --reason "request 2026-14" --yes': 2,
     'esb subject hold customer=4711 --name case-12 --reason "lawsuit"': 2,

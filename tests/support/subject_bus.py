@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from esb import Delivery, Rejected, Reply, Unavailable
+from esb import Delivery, MaybeSent, Receipt, Rejected, Reply, Unavailable
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
 from esb.config.loader import load
@@ -31,6 +31,20 @@ memory = "plain"
 [target.refuses]
 memory = "refuses"
 retry = "once"
+dead_letters = "copies"
+[target.copies]
+memory = "copies"
+[target.pages]
+http = "POST http://127.0.0.1:1/pages"
+[target.prices]
+http = "POST http://127.0.0.1:1/prices"
+batch = {{ count = 2, wait = "1s", results = "reply.all" }}
+[target.doubts]
+http = "POST http://127.0.0.1:1/doubts"
+ask_first = {{ target = "knows", with = "{{body.mail}}", arrived = "true", not_arrived = "false", after = "1s" }}
+[target.knows]
+http = "POST http://127.0.0.1:1/knows"
+only_reads = true
 [target.down]
 memory = "down"
 order_by = "{{body.mail}}"
@@ -93,6 +107,15 @@ from = {{ memory = "enriched" }}
 do = [{READ}, {{ enrich = "answers", with = "{{body.mail}}", into = "body.more" }}, {{ ask = ["route:called"], into = "body.called" }}]
 {KEYS}
 to = ["plain"]
+[route.listed]
+from = {{ memory = "listed" }}
+do = [
+  {READ},
+  {{ enrich = "pages", with = "{{body}}", into = "body.pages", items = "body.all", cursor = "body.next", page = "body.after" }},
+  {{ enrich = "prices", with = "{{body.mail}}", into = "body.price" }},
+]
+{KEYS}
+to = ["doubts"]
 [route.called]
 from = {{ route = true }}
 do = [{READ}, {{ reply = "{{body}}" }}]
@@ -148,7 +171,7 @@ FILES = {"contracts/order@1.toml": '[field]\nmail = { length = "..3" }\n'}
 OF_SEVERAL = ("rows", "handed_rows", "rejoined")
 OF_ONE = (
     "outcomes", "publisher", "checked", "no_case", "delayed", "enriched", "claimed", "open_group", "own_group",
-    "own_result", "pairs", "sequence",
+    "own_result", "pairs", "sequence", "listed",
 )  # fmt: skip
 
 
@@ -161,6 +184,12 @@ def files_with(folder: Path, mark: str) -> list[str]:
     files = [path for path in folder.rglob("*") if path.is_file()]
     assert files
     return [str(path.relative_to(folder)) for path in files if mark.encode() in path.read_bytes()]
+
+
+def remains(receipt: Any) -> dict[str, list[str]]:
+    """The columns of each place that the search at the end of an erasure names."""
+    assert receipt["is_searched"]
+    return {place["name"]: place["columns"] for place in receipt["remains"]}
 
 
 async def call(bus: Harness, verb: str, **fields: Any) -> Any:
@@ -212,11 +241,27 @@ def _repeat(delivery: Delivery) -> Reply:
     return Reply(body=json.dumps(said).encode(), media_type="application/json")
 
 
+def _page(delivery: Delivery) -> Reply:
+    asked = json.loads(delivery.content)
+    page = {"all": [asked], "next": None if asked.get("after") else f"after {asked['mail']}"}
+    return Reply(status=200, body=json.dumps(page).encode(), media_type="application/json")
+
+
+def _results(delivery: Delivery) -> Receipt:
+    text = json.dumps({"all": json.loads(delivery.content)})
+    return Receipt(note=f"200 {text}", reply=Reply(status=200, body=text.encode(), media_type="application/json"))
+
+
+def _lose_response(delivery: Delivery) -> None:
+    raise MaybeSent(f"no response to {_start(delivery).decode()}")
+
+
 async def send_all(bus: Harness, marks: tuple[str, ...]) -> None:
     """Sends the messages of these people to each route, a duplicate and a large one among them."""
-    for name, answer in {"refuses": _refuse, "down": _fail}.items():
+    answers = {"refuses": _refuse, "down": _fail, "pages": _page, "prices": _results, "doubts": _lose_response}
+    for name, answer in answers.items():
         bus.targets[name].answer(*[answer] * 200)
-    for name in ("takes", "answers", "old", "new", "batches"):
+    for name in ("takes", "answers", "old", "new", "batches", "knows"):
         bus.targets[name].answer(*[_repeat] * 200)
     for route in (*OF_ONE, "outcomes"):
         for number, mark in enumerate(marks, 2):
@@ -228,6 +273,8 @@ async def send_all(bus: Harness, marks: tuple[str, ...]) -> None:
         await bus.send("no_case", json.dumps(large), source_id=f"{mark}-file")
         await bus.send("no_case", json.dumps(person(mark, text=f"{mark} " * 2000)))
     for route in OF_SEVERAL:
-        await bus.send(route, json.dumps({"rows": [person(mark) for mark in marks], "end": "x" * 70_000}))
-    await bus.advance(2)
+        name = "all" if route == "rows" else f"{marks[-1]}-id"  # dead rows would keep it
+        body = json.dumps({"rows": [person(mark) for mark in marks], "end": "x" * 70_000})
+        await bus.send(route, body, headers={"x-file": name}, about={"name": f"{name}.json"})
+    await bus.advance(4)
     await bus.bus.maintenance.run_once()

@@ -4,6 +4,7 @@ get its generation, and a jump of the clock would be forgotten."""
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -27,6 +28,11 @@ from esb.errors import StoreError
 
 def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
     """Commits the record. Raises StoreError, also for a store of an earlier release, which stays as it is."""
+    commit_offline(folder, lambda transaction: log_action(transaction, action, object), now)
+
+
+def commit_offline(folder: Path, record: Callable[[Transaction], None], now: float) -> None:
+    """Like `log_offline`, for a function that writes the record."""
     file = folder / DATABASE_NAME
     check_header(file)
     cipher, cause = find_store_cipher(folder)
@@ -40,7 +46,7 @@ def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -
             if isinstance(db, SealingConnection):
                 db.cipher = db.indexer  # a new key of the configuration takes effect only after a start
             db.execute("BEGIN IMMEDIATE")
-            log_action(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now), action, object)
+            record(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now))
             db.execute("COMMIT")
     except sqlite3.Error as error:
         raise as_store_error(error, file) from error

@@ -1,7 +1,7 @@
 """The data of one person: find, export and erase it, or put it on a legal hold.
 
-`store/family.py` decides which messages belong to a person, and `erasures.py` removes them. The engine itself keeps
-held messages and sends no erased delivery. `commands.py` has `esb subject`.
+`store/family.py` decides which messages belong to a person, `erasures.py` removes them, and `proof.py` searches for
+what is left. The engine itself keeps held messages and sends no erased delivery. `commands.py` has `esb subject`.
 """
 
 from __future__ import annotations

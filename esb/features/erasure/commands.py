@@ -17,8 +17,9 @@ from esb.cli.waiting_update import can_ask
 from esb.errors import counted
 
 if TYPE_CHECKING:
-    from esb.features.erasure.erasing import Exported, Found, Receipt
-    from esb.features.erasure.holding import Holds, Released
+    from esb.features.erasure.erasing import Exported, Found, Place, Receipt, SavedKeys
+    from esb.features.erasure.holding import Holds, Placed, Released
+    from esb.features.erasure.proof import Proof, Remainder
 
 
 MAX_ROUNDS: Final = 20
@@ -35,9 +36,9 @@ def subject() -> None:
     Each command exits with 3 when a worker or node was not reached."""
 
 
-def _find(file: Path | None, subject: str) -> Found:
+def _find(file: Path | None, subject: str, also: Sequence[str] = ()) -> Found:
     """The findings of all stores. One store alone has followed its links itself."""
-    links: list[str] = []
+    links = [f"origin:{uid}" for uid in also]
     for _ in range(MAX_ROUNDS):
         found: Found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
         if len(found["stores"]) == 1 or set(found["links"]) <= set(links):
@@ -73,6 +74,12 @@ def _print_found(found: Found) -> None:
         print_line(line, err=True)
     for name in found["holds"]:
         print_line(f"! the subject is under the legal hold {name}", err=True)
+    _print_unseen(found["not_seen"])
+
+
+def _print_unseen(places: Sequence[Place]) -> None:
+    for place in places:
+        print_line(f"! not seen: {place['name']}: {place['what']}", err=True)
 
 
 def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
@@ -107,20 +114,28 @@ def export(subject: str, unmask: str | None, file: Path | None) -> None:
     request = {"subject": subject, "links": found["links"], "unmask": unmask}
     exported: Exported = call_api(file, "POST", "/subject/export", request)
     print_json(exported)
+    _print_unseen(exported["not_seen"])
     _require_all(found, exported)
 
 
 @subject.command(epilog='Example: esb subject erase customer=4711 --reason "request 2026-14" --yes')
 @_subject_argument
 @click.option("--reason", "--why", "reason", default="", help=_REASON_HELP)
+@click.option("--also", multiple=True, metavar="ID", help="Erase this message too, although it lacks the key.")
+@click.option("--accept", multiple=True, metavar="PLACE", help="Accept what is left in this place of the receipt.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @config_option
 @json_option
-def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool) -> None:
-    """Erase the messages of a subject for good, and print a receipt. Its open deliveries are dropped.
+def erase(
+    subject: str, reason: str, also: Sequence[str], accept: Sequence[str], yes: bool, file: Path | None, as_json: bool
+) -> None:
+    """Erase the messages of a subject for good, search all that is stored for its value, and print a receipt. Its open
+    deliveries are dropped.
 
-    Exits with 1 when the erasure is not complete yet. The bus accepts nothing while it rewrites its database."""
-    found = _find(file, subject)
+    Exits with 1 when the erasure is not complete. The bus accepts nothing while it rewrites its database."""
+    if accept and not reason.strip():
+        raise CommandError("nothing was erased: --accept needs a --reason", 2)
+    found = _find(file, subject, also)
     if found["holds"]:
         from esb.admin.access.refusal_journal import REQUEST_REFUSED
 
@@ -129,29 +144,45 @@ def erase(subject: str, reason: str, yes: bool, file: Path | None, as_json: bool
         raise CommandError(f"C810 nothing is erased: {reason}", 1)
     if not yes:
         _confirm(found)
-    request = {"subject": subject, "links": found["links"], "receipt": uuid4().hex[:12], "reason": reason}
-    receipt: Receipt = call_api(file, "POST", "/subject/erase", request)
-    missing = list(dict.fromkeys([*describe_absent(found), *describe_absent(receipt)]))
+    request = {"subject": subject, "receipt": uuid4().hex[:12], "reason": reason, "accept": list(accept)}
+    erased: Receipt = call_api(file, "POST", "/subject/erase", {**request, "links": found["links"]})
+    proof = _finish_search(file, request, erased)
+    receipt: Receipt = {**erased, **proof}
+    missing = list(dict.fromkeys(line for response in (found, erased, proof) for line in describe_absent(response)))
     is_done = not (receipt["counts"]["waiting"] or receipt["not_purged"])
-    is_complete = is_done and not missing
-    result = {**receipt, "missing": missing, "complete": is_complete}
-    print_response(result, as_json, lambda _: _print_receipt(receipt, missing, is_complete))
-    _require_all(found, receipt)
+    is_closed = is_done and not (missing or proof["remains"])
+    state = "not complete" if not is_closed else "closed with exceptions" if proof["accepted"] else "complete"
+    result = {**receipt, "missing": missing, "complete": is_closed and not proof["accepted"]}
+    print_response(result, as_json, lambda _: _print_receipt(receipt, missing, state))
+    _require_all(found, erased, proof)
     if not is_done:
         raise CommandError("not complete yet: the running bus finishes it as soon as it can; see esb subject holds", 1)
+    if proof["remains"]:
+        options = " ".join(f"--accept {item['name']}" for item in proof["remains"])
+        advice = f"erase a message with --also ID, or accept what is left with a --reason and {options}"
+        raise CommandError(f"C812 not complete: the value is left, or a place was not searched; {advice}", 1)
+
+
+def _finish_search(file: Path | None, request: Mapping[str, object], begun: Proof) -> Proof:
+    """A large store needs several requests for its search."""
+    proof: Proof = begun
+    while not proof["is_searched"]:
+        print_line("the messages are erased; the search for what is left goes on", err=True)
+        proof = call_api(file, "POST", "/subject/search", request)
+    return proof
 
 
 def _confirm(found: Found) -> None:
     for line in _describe(found, "found", "would be dropped"):
         print_line(line, err=True)
+    _print_unseen(found["not_seen"])
     if not can_ask():
         raise CommandError("nothing was erased: there is no terminal to ask on; --yes erases without a question", 2)
     if not click.confirm("Erase this for good?", err=True):
         raise CommandError("nothing was erased", 1)
 
 
-def _print_receipt(receipt: Receipt, missing: Sequence[str], is_complete: bool) -> None:
-    state = "complete" if is_complete else "not complete"
+def _print_receipt(receipt: Receipt, missing: Sequence[str], state: str) -> None:
     print_line(f"receipt {receipt['receipt']}: erasure of a subject by {receipt['key']}, {state}")
     print_line(f"at {receipt['erased_at']} by {receipt['actor']}, in {', '.join(receipt['stores'])}")
     lines = _describe(receipt, "erased", "dropped")
@@ -159,9 +190,31 @@ def _print_receipt(receipt: Receipt, missing: Sequence[str], is_complete: bool) 
     if receipt["journal_records"]:
         lines.append(f"the value is removed from {counted(receipt['journal_records'], 'record')} of the journal")
     lines += [f"still in the files of {text}" for text in receipt["not_purged"]]
+    for title, places in (("left or not searched:", receipt["remains"]), ("accepted:", receipt["accepted"])):
+        lines += [title, *map(_describe_remainder, places)] if places else []
+    if receipt["labels"]:
+        lines.append(f"the value is short, so it was searched only behind the names {receipt['labels']}")
     lines += ["not reached:", *(f"  {text}" for text in missing)]
     for line in [*lines, *(f"  {place['name']}: {place['what']}" for place in receipt["not_reached"])]:
         print_line(line)
+
+
+def _describe_remainder(place: Remainder) -> str:
+    details = "".join(f"; {', '.join(texts)}" for texts in (place["columns"], place["examples"]) if texts)
+    return f"  {place['name']} ({place['count']}): {place['what']}{details}"
+
+
+@subject.command(epilog="Example: esb subject keys customer")
+@click.argument("name", metavar="NAME")
+@config_option
+@json_option
+def keys(name: str, file: Path | None, as_json: bool) -> None:
+    """Compute a business key for the messages that were stored before their route had it."""
+    response: SavedKeys = call_api(file, "POST", "/subject/keys", {"name": name})
+    count = counted(sum(response["saved"].values()), "message")
+    print_response(response, as_json, lambda _: print_line(f"the keys of {count} are computed"))
+    _print_unseen(response["not_seen"])
+    _require_all(response)
 
 
 @subject.command(epilog='Example: esb subject hold customer=4711 --name case-12 --reason "lawsuit"')
@@ -174,7 +227,8 @@ def _print_receipt(receipt: Receipt, missing: Sequence[str], is_complete: bool) 
 def hold(subject: str | None, route: str | None, name: str, reason: str, file: Path | None, as_json: bool) -> None:
     """Place a legal hold: no erasure, retention or space limit deletes these messages, nor those that come later."""
     request = {"subject": subject, "route": route, "name": name, "reason": reason}
-    response: Holds = call_api(file, "POST", "/subject/hold", request)
+    response: Placed = call_api(file, "POST", "/subject/hold", request)
+    _print_unseen(response["not_seen"])
     _show_holds(response, as_json)
     if subject and not as_json and not any(item["messages"] for item in response["holds"] if item["name"] == name):
         print_line("! the hold covers no message yet: check the value and its capitals with esb subject find", err=True)

@@ -6,7 +6,7 @@ from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.features.erasure import requests
-from esb.features.erasure.erasing import erase_subject, export_subject, find_subject
+from esb.features.erasure.erasing import erase_subject, export_subject, find_subject, save_keys, search_subject
 from esb.features.erasure.holding import list_holds, place_hold, release_hold
 
 ENDPOINTS: Final = (
@@ -37,6 +37,24 @@ ENDPOINTS: Final = (
         handler=erase_subject,
         is_slow=True,
         request=requests.EraseRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/search",
+        role="admin",
+        about="Continues the search at the end of an erasure; repeat it until is_searched is true",
+        handler=search_subject,
+        is_slow=True,
+        request=requests.SearchRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/subject/keys",
+        role="admin",
+        about="Computes a business key for the messages that were stored before their route had it",
+        handler=save_keys,
+        is_slow=True,
+        request=requests.KeysRequest,
     ),
     Endpoint(
         method="GET",

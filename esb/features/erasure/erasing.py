@@ -6,6 +6,7 @@ import re
 import sqlite3
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from math import inf
 from typing import Final, TypedDict
 from uuid import uuid4
 
@@ -18,49 +19,36 @@ from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
 from esb.admin.store import message_keys
 from esb.admin.store.data_folder import RETIRED_FOLDER
+from esb.config.locations import bus_data_folder
 from esb.config.model import Config
-from esb.config.sections.part_keys import part_keys
-from esb.engine.store.encryption.key_names import read_names
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow
-from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.sqlite import cursor_table
 from esb.errors import StoreError, counted
-from esb.features.caller_limits.counts import RETAINED_DAYS, CallerCounts
-from esb.features.erasure.erasures import Outcome
-from esb.features.erasure.requests import EraseRequest, ExportRequest, SubjectRequest, parse_subject, require_store
+from esb.features.caller_limits.counts import CallerCounts
+from esb.features.erasure.erasures import Outcome, describe_sources
+from esb.features.erasure.late_keys import LateKeys, compute_late_keys
+from esb.features.erasure.proof import FinalSearch, Proof
+from esb.features.erasure.requests import (
+    EraseRequest,
+    ExportRequest,
+    KeysRequest,
+    SearchRequest,
+    SubjectRequest,
+    check_key,
+    parse_subject,
+    require_store,
+)
 from esb.features.erasure.store import erasure, traces
 from esb.features.erasure.store.batch_responses import without_response
 from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Member, Sources
-from esb.features.erasure.store.subject import MIN_DISTINCT_CHARS, Subject
+from esb.features.erasure.store.subject import Subject
 
-_CALLERS: Final = "SELECT caller FROM caller_day"
-_LACKING_KEY: Final = f"""SELECT DISTINCT route, made = 'part' FROM message WHERE body IS NOT NULL AND stage = ''
-AND made IN ('source', 'route', 'part') AND state NOT IN {(*HELD_STATES, "dropped")}
-AND id NOT IN (SELECT message FROM keyed WHERE name = ?)"""
-_TEXTS: Final = {
-    "journal": ("SELECT actor, object FROM action", "a record names a user or an object with the value"),
-    "pauses": ("SELECT reason FROM pause", "a reason has the value until its pause ends"),
-    "reasons": (
-        "SELECT reason FROM message WHERE state IN ('quarantined', 'unmatched', 'dead', 'dropped') AND reason <> ''"
-        " UNION SELECT error FROM delivery WHERE error <> ''",
-        "the reason of another message or delivery has the value",
-    ),
-    "attempts": ("SELECT params FROM attempt", "a failed attempt of another delivery has the value"),
-    "configuration": (
-        "SELECT body FROM definition UNION ALL SELECT content FROM draft UNION ALL SELECT content FROM table_change"
-        " UNION ALL SELECT key FROM row_use",
-        "the configuration or a table has the value, or their history or a draft",
-    ),
-    "counters": (
-        "SELECT name FROM counter UNION ALL SELECT key FROM awaited UNION ALL SELECT title FROM awaited",
-        "the name of a counter or an awaited acknowledgement has the value",
-    ),
-    "groups": ("SELECT key FROM state", "the key of a group or stream with messages of other people has the value"),
-}
-"""A query for each place, and its line in the receipt."""
-
+FIND_KEYS_S: Final = 10.0
+"""Seconds for which a search in a running bus computes the keys of older messages."""
+MAX_SEARCHES: Final = 8
+"""Erasures whose last search is kept, so that a request can let it go on."""
+_ROUTES: Final = "SELECT route, count(*) FROM message WHERE made = 'source' AND cause <> 'erased' GROUP BY route"
 MAX_LISTED: Final = 1000
 """Messages of one store that a list has."""
 MAX_EXPORTED: Final = 10_000
@@ -72,29 +60,6 @@ _ALWAYS: Final = {
     "other values": "a name or another value of the person in notes, the journal, tables, and messages without the key",
     "sources": "what the sources keep, such as files, mailboxes and tables; a repeat is accepted as a new message",
 }
-
-
-def find_remains(db: sqlite3.Connection, subject: Subject) -> dict[str, str]:
-    """A line for each place, by its name. A short value is in many texts by chance, and is not searched in them."""
-    rows = [(owner, value) for owner, value in cursor_table.read_values(db) if not owner.startswith("drift.")]
-    places = {  # a source would read everything again without its position
-        f"the stored position or state of {source}": "it has the value until a newer one replaces it"
-        for source in sorted({source for source, value in rows if subject.is_in(value)})
-    }
-    if any(map(subject.is_in, db.execute(_CALLERS))):
-        places["counts of callers"] = f"the name of a caller has the value, until {RETAINED_DAYS} days after its calls"
-    if len(subject.value) < MIN_DISTINCT_CHARS:
-        return places
-    if any(
-        map(subject.is_in, read_names(db, "SELECT scope, key FROM ledger UNION ALL SELECT scope, key FROM keyring"))
-    ):
-        places["idempotency keys"] = "those of shared or other messages have the value until they expire"
-    return places | {name: line for name, (query, line) in _TEXTS.items() if any(map(subject.is_in, db.execute(query)))}
-
-
-def find_unsearched(db: sqlite3.Connection, key: str) -> list[tuple[str, bool]]:
-    """The routes with bodies that lack the key and are not searched for its value, and whether these are of parts."""
-    return sorted((route, bool(is_part)) for route, is_part in db.execute(_LACKING_KEY, (key,)))
 
 
 class Item(TypedDict):
@@ -132,12 +97,15 @@ class Counts(TypedDict):
 
 
 class Findings(TypedDict):
+    """`not_seen` are the messages that cannot be found by the key."""
+
     key: str
     stores: list[str]
     counts: Counts
     items: list[Item]
     targets: list[TargetCounts]
     other_spellings: int
+    not_seen: list[Place]
 
 
 class Found(Findings):
@@ -149,7 +117,7 @@ class Exported(Findings):
     exported: list[MessageDetails]
 
 
-class Receipt(Findings):
+class Receipt(Findings, Proof):
     """`not_purged` says why erased bytes may still be in the files of a store."""
 
     receipt: str
@@ -160,18 +128,51 @@ class Receipt(Findings):
     not_reached: list[Place]
 
 
+class SavedKeys(TypedDict):
+    """The number of messages that have got keys, by route."""
+
+    saved: dict[str, int]
+    not_seen: list[Place]
+
+
+async def save_keys(control: ControlBus, request: KeysRequest) -> SavedKeys:
+    """Computes and stores the keys of the messages that are older than a key."""
+    await check_key(control, name := request["name"])
+    late = await compute_late_keys(control, name, save=True)
+    await control.record_action(parse_action(request, "compute keys"), f"key {name}")
+    return {"saved": dict(+late.saved), "not_seen": await list_unseen(control, name, late)}
+
+
+async def list_unseen(control: ControlBus, key: str, late: LateKeys) -> list[Place]:
+    """The routes with messages that the key does not find, each with the cause."""
+    sources = describe_sources(control.config, control.access.bodies)
+    reached = {*sources.keyed_routes.get(key, ()), *sources.subscribers}
+    stored = await control.query(lambda db: db.execute(_ROUTES).fetchall())
+    causes: Mapping[str, Collection[str]] = {
+        f"the route has no key {key}": [route for route, _ in stored if route not in reached],
+        "they lack the key, and cannot be read to compute it": +late.unreadable,
+        "they lack the key, and their bodies are deleted": late.pruned,
+        f"they lack the key, and are too many to compute it now: esb subject keys {key}": late.skipped,
+    }
+    routes = sorted({route for some in causes.values() for route in some})
+    return [
+        {"name": f"messages of {route}", "what": "; ".join(text for text, some in causes.items() if route in some)}
+        for route in routes
+    ]
+
+
 async def find_subject(control: ControlBus, request: SubjectRequest) -> Found:
     """All that an erasure would do. Nothing is changed, but the search is recorded."""
-    subject, sources = await _parse(control, request)
+    subject, sources, late = await _parse(control, request)
     plan, effects, links = await control.query(_survey, sources, subject, request.get("links", []))
     await _record(control, request, "find subject", subject, plan)
     holds = await control.query(erasure.find_holds, subject)
-    return {**await _describe(control, subject, plan, effects), "holds": holds, "links": sorted(links)}
+    return {**await _describe(control, subject, plan, effects, late), "holds": holds, "links": sorted(links)}
 
 
 async def export_subject(control: ControlBus, request: ExportRequest) -> Exported:
     """The subject's own messages with their bodies and deliveries. Shared ones are only listed."""
-    subject, sources = await _parse(control, request)
+    subject, sources, late = await _parse(control, request)
     plan, effects, _ = await control.query(_survey, sources, subject, request.get("links", []))
     own = [item for _, item in sorted(plan.family.own.items()) if not item.is_erased]
     if len(own) > MAX_EXPORTED:
@@ -187,7 +188,7 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
             continue
         journey = replace(journey, deliveries=[_without_others(control.config, row) for row in journey.deliveries])
         exported.append(await describe_message(control, journey, redactor, None, with_body=True))
-    return {**await _describe(control, subject, plan, effects), "exported": exported}
+    return {**await _describe(control, subject, plan, effects, late), "exported": exported}
 
 
 def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
@@ -199,62 +200,88 @@ def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
 
 
 async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
-    """Erases the subject in this store, and purges its files. Raises OnHold."""
-    subject = await parse_subject(control, request["subject"])
-    receipt = request.get("receipt") or uuid4().hex[:12]
-    if not _RECEIPT.fullmatch(receipt):
-        raise BadRequest("receipt must be 12 to 32 hexadecimal digits")
+    """Erases the subject in this store, purges its files, and begins the search for what is left. Raises OnHold."""
+    subject, receipt = await parse_subject(control, request["subject"]), _parse_receipt(request)
     action, erasures = _action(request, "erase", subject), require_store(control)[1]
+    late = await compute_late_keys(control, subject.name, save=True)
     outcome = await erasures.erase(control.config, subject, request.get("links", []), receipt, action)
     effects = outcome.effects
     effects.queued.update(outcome.under_way)
     if control.bus is not None:
         with suppress(StoreError):  # the maintenance reports it
             await control.bus.parts[CallerCounts].save()
-    left = await control.query(find_remains, subject) | await _list_unsearched(control, subject.name)
+    erasures.searches.pop((receipt, subject), None)
+    proof = await _search(control, request, subject, receipt, late)
     return {
-        **await _describe(control, subject, outcome.plan, effects),
+        **await _describe(control, subject, outcome.plan, effects, late),
+        **proof,
         "receipt": receipt,
         "erased_at": format_time(control.current_time),
         "actor": action.actor,
         "journal_records": effects.journal,
         "not_purged": [f"{control.node_name('')}: {outcome.not_purged}"] if outcome.not_purged else [],
-        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, outcome, left).items()],
+        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, outcome).items()],
     }
 
 
-async def _list_unsearched(control: ControlBus, key: str) -> dict[str, str]:
-    routes = control.config.routes
-    return {
-        f"messages of {name} without the key": "they may be older than the key, and stay until their retention ends"
-        for name, is_part in await control.query(find_unsearched, key)
-        if name in routes and key in (part_keys(routes[name]) if is_part else routes[name].keys)
-    }
+async def search_subject(control: ControlBus, request: SearchRequest) -> Proof:
+    """Lets the search at the end of an erasure go on, or begins it anew."""
+    return await _search(control, request, await parse_subject(control, request["subject"]), _parse_receipt(request))
 
 
-def _list_unreached(control: ControlBus, outcome: Outcome, left: Mapping[str, str]) -> Mapping[str, str]:
+async def _search(
+    control: ControlBus, request: SearchRequest, subject: Subject, receipt: str, late: LateKeys | None = None
+) -> Proof:
+    """The journal gets the result, with the places that the person has accepted."""
+    searches = require_store(control)[1].searches
+    if (receipt, subject) not in searches:
+        late = late or await compute_late_keys(control, subject.name, save=False)
+        searches[receipt, subject] = FinalSearch(control.config, subject, (+late.unreadable).items())
+    search = searches[receipt, subject]
+    for name in list(searches)[:-MAX_SEARCHES]:
+        del searches[name]
+    has_ended = await search.proceed(control)
+    proof = search.describe(request.get("accept", ()))
+    if has_ended:
+        left, accepted = (", ".join(item["name"] for item in some) for some in (proof["remains"], proof["accepted"]))
+        result = f"receipt {receipt}: left: {left or 'nothing'}; accepted: {accepted or 'nothing'}"
+        await control.record_action(_action(request, "check erasure", subject), result)
+    return proof
+
+
+def _parse_receipt(request: SearchRequest) -> str:
+    receipt = request.get("receipt") or uuid4().hex[:12]
+    if not _RECEIPT.fullmatch(receipt):
+        raise BadRequest("receipt must be 12 to 32 hexadecimal digits")
+    if request.get("accept") and not request.get("reason", "").strip():
+        raise BadRequest("accepting a place needs a reason")
+    return receipt
+
+
+def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
     effects = outcome.effects
     places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
     undoing = {route.name for route in control.config.routes.values() if any(step.effect.undoes for step in route.do)}
     sagas = [item.uid for item in effects.asking if item.route in undoing]
     places |= {f"the saga of {uid}": "it has ended where it was, and is not undone" for uid in sagas[:MAX_LISTED]}
-    places |= left
-    if effects.responses_on_hold:
+    if outcome.plan.waiting_copies.mentions:
+        places["fields of other messages"] = "they have the value, and are not delivered yet or are held"
+    if outcome.plan.waiting_copies.responses:
         places["responses to batches"] = "other members of these batches are under a legal hold, and keep their copies"
     if control.config.bus.broker != "embedded":
         places["queues of the broker"] = "deliveries in them are still sent, and their nodes keep receipts of that"
         if outcome.plan.waiting:
             places["other nodes"] = "their receipts and keys of the messages that are erased later, until they expire"
-    data = control.config.data_folder
-    if any(
-        (folder / RETIRED_FOLDER).is_dir() for folder in (data, *[data.parent.parent] * (data.parent.name == "workers"))
-    ):
+    if (bus_data_folder(control.config.data_folder) / RETIRED_FOLDER).is_dir():
         places["retired stores"] = f"the folder {RETIRED_FOLDER} in the data folder; it can be deleted"
     return {**places, **_ALWAYS}
 
 
-async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject, Sources]:
-    return await parse_subject(control, request["subject"]), require_store(control)[1].sources(control.config)
+async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject, Sources, LateKeys]:
+    """The keys of older messages are computed for this request alone: it only looks."""
+    subject = await parse_subject(control, request["subject"])
+    late = await compute_late_keys(control, subject.name, save=False, seconds=FIND_KEYS_S if control.bus else inf)
+    return subject, replace(describe_sources(control.config, control.access.bodies), late_keys=late.keys), late
 
 
 def _survey(
@@ -265,7 +292,7 @@ def _survey(
     return plan, erasure.count_effects(db, plan), plan.family.links | more
 
 
-def _action(request: SubjectRequest, name: str, subject: Subject) -> OperatorAction:
+def _action(request: SubjectRequest | SearchRequest, name: str, subject: Subject) -> OperatorAction:
     action = parse_action(request, name)
     return replace(action, why=subject.removed_from(action.why))
 
@@ -275,7 +302,7 @@ async def _record(control: ControlBus, request: SubjectRequest, name: str, subje
     await control.record_action(_action(request, name, subject), f"subject by {subject.name}: {count}")
 
 
-async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: Effects) -> Findings:
+async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: Effects, late: LateKeys) -> Findings:
     own = sum(row in plan.family.own for row in plan.erased)
     members = [*plan.waiting.values(), *((item, "") for _, item in sorted(plan.erased.items()))]
     keys = await control.query(message_keys.find_keys, subject.value)
@@ -283,7 +310,7 @@ async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: 
         "key": subject.name,
         "stores": [control.node_name("")],
         "counts": {
-            "messages": own, "shared": len(plan.erased) - own, "waiting": len(plan.waiting), "held": effects.held,
+            "messages": own, "shared": len(plan.erased) - own, "waiting": plan.waits, "held": effects.held,
             "sent_records": effects.sent_records, "groups": effects.groups,
         },
         "items": [_item(member, plan, why) for member, why in members[:MAX_LISTED]],
@@ -293,6 +320,7 @@ async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: 
             for name in sorted(effects.received | effects.dropped)
         ],
         "other_spellings": sum(name == subject.name and value not in subject.spellings for name, value in keys),
+        "not_seen": await list_unseen(control, subject.name, late),
     }  # fmt: skip
 
 

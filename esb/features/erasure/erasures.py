@@ -30,6 +30,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
+from esb.features.erasure.proof import FinalSearch
 from esb.features.erasure.store import erasure, holds
 from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Sources
@@ -141,6 +142,8 @@ class Erasures:
         self._turn = asyncio.Lock()
         self._list_at = self._finish_at = -inf
         self._not_purged = ""
+        self.searches: dict[tuple[str, Subject], FinalSearch] = {}
+        """The searches of the latest erasures, by receipt and subject."""
 
     def sources(self, config: Config) -> Sources:
         return describe_sources(config, self._store.bodies)
@@ -194,6 +197,10 @@ class Erasures:
             return str(error)
         return ""
 
+    def finish_soon(self) -> None:
+        """Lets the next maintenance continue the erasures that wait."""
+        self._finish_at = -inf
+
     async def finish(self, config: Config) -> None:
         """Erases the messages that erasures have waited for, and repeats a purge that has failed or was interrupted.
         Raises EsbError while erased bytes may be in the files."""
@@ -204,7 +211,7 @@ class Erasures:
             for item in await store.read(erasure.read_unfinished):
                 self._finish_at = store.clock.now() + FINISH_INTERVAL_S
                 plan = await store.query(erasure.plan_rest, self.sources(config), item)
-                if item.subject is not None and (plan.erased or not plan.waiting):
+                if item.subject is not None and (plan.erased or plan.copies.messages or not plan.waits):
                     await self._run(partial(erasure.erase_rest, sources=self.sources(config), receipt=item.id))
                     log.info("erasure %s: %d more messages are erased", item.id, len(plan.erased))
             if await store.read(erasure.is_purge_due):

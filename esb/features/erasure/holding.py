@@ -16,6 +16,8 @@ from esb.admin.serializers import format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.errors import Conflict
+from esb.features.erasure.erasing import Place, list_unseen
+from esb.features.erasure.late_keys import compute_late_keys
 from esb.features.erasure.requests import HoldRequest, ReleaseHoldRequest, parse_subject, require_store
 from esb.features.erasure.store import holds
 from esb.features.erasure.store.holds import MAX_HOLDS, Hold
@@ -48,6 +50,10 @@ class Holds(TypedDict):
     stores: int
 
 
+class Placed(Holds):
+    not_seen: list[Place]
+
+
 class Released(TypedDict):
     released: str
 
@@ -73,7 +79,7 @@ def _describe(hold: Hold) -> str:
     return f"route {hold.route}" if hold.subject is None else f"subject by {hold.subject.name}"
 
 
-async def place_hold(control: ControlBus, request: HoldRequest) -> Holds:
+async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
     """Places a hold. The same hold again changes nothing, so that a store that lacks it can get it."""
     (store, erasures), action = require_store(control), parse_action(request, "hold")
     hold = await _parse_hold(control, request, action)
@@ -89,8 +95,12 @@ async def place_hold(control: ControlBus, request: HoldRequest) -> Holds:
             raise Conflict(f"the hold {hold.name} is on something else: choose another name", code="C811")
 
     await store.write(change)
+    not_seen: list[Place] = []
+    if hold.subject is not None:
+        late = await compute_late_keys(control, hold.subject.name, save=True)
+        not_seen = await list_unseen(control, hold.subject.name, late)
     await erasures.list_held(control.config, at_once=True)
-    return await list_holds(control, {})
+    return {**await list_holds(control, {}), "not_seen": not_seen}
 
 
 async def _parse_hold(control: ControlBus, request: HoldRequest, action: OperatorAction) -> Hold:
@@ -119,4 +129,5 @@ async def release_hold(control: ControlBus, request: ReleaseHoldRequest) -> Rele
         log_action(transaction, action, f"hold {name}")
 
     await control.access.commit(change)
+    require_store(control)[1].finish_soon()
     return {"released": name}

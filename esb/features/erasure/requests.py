@@ -8,7 +8,7 @@ from esb.admin.request_parsing import BadRequest, BusNotRunning, check_name
 from esb.admin.request_types import Action, ActionWithReason
 from esb.admin.store import message_keys
 from esb.engine.store.store import Store
-from esb.features.erasure.erasures import Erasures
+from esb.features.erasure.erasures import Erasures, describe_sources
 from esb.features.erasure.store.subject import Subject
 
 MAX_SUBJECT_CHARS = 1000
@@ -29,10 +29,23 @@ class ExportRequest(SubjectRequest, total=False):
     key: str
 
 
-class EraseRequest(SubjectRequest, total=False):
-    """`receipt` is the id under which all stores record the erasure."""
+class SearchRequest(Action, total=False):
+    """`receipt` is the id under which all stores record the erasure. `accept` names places of the receipt that are no
+    obstacle to it, for the given reason."""
 
+    subject: Required[str]
     receipt: str
+    accept: list[str]
+
+
+class EraseRequest(SearchRequest, total=False):
+    """`links` are those of `/subject/find`. The link `origin:ID` adds a message that has no key of the subject."""
+
+    links: list[str]
+
+
+class KeysRequest(Action):
+    name: str
 
 
 class HoldScope(TypedDict, total=False):
@@ -54,10 +67,14 @@ async def parse_subject(control: ControlBus, text: str) -> Subject:
     name, _, value = text.partition("=")
     if not name.strip() or not value.strip() or len(text) > MAX_SUBJECT_CHARS:
         raise BadRequest(f"name the subject by a business key of up to {MAX_SUBJECT_CHARS} characters: customer=4711")
-    known = require_store(control)[1].sources(control.config).keyed_routes
+    await check_key(control, name)
+    return Subject(name, value)
+
+
+async def check_key(control: ControlBus, name: str) -> None:
+    known = describe_sources(control.config, control.access.bodies).keyed_routes
     if name not in known and not await control.query(message_keys.has_name, name):
         check_name("business key", name, known)
-    return Subject(name, value)
 
 
 def require_store(control: ControlBus) -> tuple[Store, Erasures]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-from support.subject_bus import call, files_with, open_subject_bus, send, small
+from msgspec.structs import replace
+from support.subject_bus import call, files_with, finish, open_subject_bus, remains, send, small
 
 from esb import Receipt, Rejected, Reply, Unavailable
 from esb.engine.store.journeys import read_journey
@@ -51,7 +52,7 @@ async def test_the_receipt_names_the_reason_for_which_a_batch_was_halved(tmp_pat
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         await send_pair(bus, Rejected(f"no customer {ANN}-id"), repeat_mails, repeat_mails)
         assert ANN not in json.dumps(await call(bus, "export", subject=OTHER))
-        assert "attempts" in places(await call(bus, "erase", subject=SUBJECT))
+        assert remains(await call(bus, "erase", subject=SUBJECT)) == {"route.orders": ["attempt.params"]}
 
 
 async def test_a_member_under_a_hold_keeps_its_records(tmp_path):
@@ -63,6 +64,40 @@ async def test_a_member_under_a_hold_keeps_its_records(tmp_path):
         assert "responses to batches" in places(await call(bus, "erase", subject=SUBJECT))
         assert (await call(bus, "export", subject=OTHER))["exported"] == [before]
         assert await bus.bus.store.query(read_journey, before["id"]) == journey
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+async def test_the_copy_that_a_hold_has_kept_is_erased_after_its_release(tmp_path, is_repeated):
+    async with open_subject_bus(tmp_path, CONFIG) as bus:
+        await send_pair(bus, fail, repeat_mails)
+        await call(bus, "hold", subject=OTHER, name="case-1", reason="lawsuit")
+        for _ in range(2):
+            assert (await call(bus, "erase", subject=SUBJECT))["counts"]["waiting"] == 1
+        await call(bus, "release", name="case-1", reason="closed")
+        await (call(bus, "erase", subject=SUBJECT) if is_repeated else bus.bus.maintenance.run_once())
+        assert files_with(tmp_path / "var", ANN) == []
+        assert (await call(bus, "holds"))["erasures"] == []
+
+
+async def test_the_response_is_erased_when_retention_has_deleted_the_member_of_the_subject(tmp_path):
+    other = '[route.pay]\nfrom = { memory = "pay" }\nto = ["erp"]'
+    async with open_subject_bus(tmp_path, f"{CONFIG}{other}") as bus:
+        bus.targets["erp"].answer(lambda it: replace(repeat_mails(it), note=f"200 {ANN}-id has eczema"))
+        for _ in range(2):
+            await bus.send("pay", json.dumps({"ok": True, "mail": BOB}))
+        await bus.advance(60)
+        assert files_with(tmp_path / "var", "eczema")
+        assert remains(await call(bus, "erase", subject=SUBJECT)) == {}
+        assert files_with(tmp_path / "var", "eczema") == []
+
+
+async def test_the_copy_of_another_dead_letter_loses_the_response(tmp_path):
+    text = small('batch = { count = 2, wait = "10m", each = "reply[i].ok" }\ndead_letters = "failed"')
+    async with open_subject_bus(tmp_path, f'{text}[target.failed]\nmemory = "failed"') as bus:
+        await send_pair(bus, repeat_mails, bob=False)
+        await call(bus, "erase", subject=SUBJECT)
+        await finish(bus)
+        assert (len(bus.targets["failed"].bodies), files_with(tmp_path / "var", ANN)) == (1, [])
 
 
 async def test_a_batch_with_results_by_place_is_repeated_with_all_its_members(tmp_path):

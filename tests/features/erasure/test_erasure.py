@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.subject_bus import CONFIG, KEYS, call, files_with, finish, open_subject_bus, send, send_all, small
+from support.subject_bus import CONFIG, KEYS, call, files_with, finish, open_subject_bus, remains, send, send_all, small
 from support.waiting import until
 
 from esb import Delivery, Rejected
@@ -23,6 +23,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.caller_limits.counts import CallerCounts
+from esb.features.erasure import proof
 from esb.testing.harness import Harness
 
 ANN, BOB = "Qzann7", "Qzbob7"
@@ -54,6 +55,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         await send_all(bus, (BOB, ANN))
         await store.pauses.set_pause("route", "orders", reason=f"call of customer {ANN}-id")
         await store.pauses.clear_pause("route", "orders")
+        assert all(ANN in repr(bus.targets[name].received) for name in ("copies", "pages", "prices", "knows"))
         others = await export(bus, BOB)
         assert {"esb.db-wal", "bodies"} <= {name.partition("/")[0] for name in files_with(tmp_path / "var", ANN)}
 
@@ -64,7 +66,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
 
         assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
         assert ANN not in json.dumps([found, receipt])
-        assert (receipt["counts"]["waiting"], receipt["not_purged"]) == (0, [])
+        assert (receipt["counts"]["waiting"], receipt["not_purged"], remains(receipt)) == (0, [], {})
         assert receipt["targets"] == found["targets"]
         assert {"backups", "logs", "target takes"} <= {place["name"] for place in receipt["not_reached"]}
         assert (await store.query(check_accounting_now)).balanced
@@ -170,6 +172,7 @@ async def test_an_attempt_that_is_under_way_is_named_and_its_response_is_not_sto
         assert receipt["targets"][0]["queued"] == 1
         assert receipt["not_reached"][0]["name"] == "target erp"
         assert (await bus.bus.store.query(read_journey, uid)).deliveries[0].note == "may have been sent"
+        assert list(await bus.bus.store.query(proof._find_outside, has_broker=True)) == [("broker", "")]
         assert files_with(tmp_path / "var", ANN) == []
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
@@ -264,9 +267,15 @@ async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: P
         first, second = [await call(bus, "erase", subject=f"customer={mark}-id") for mark in (ANN, BOB)]
     always = {place["name"] for place in second["not_reached"]}
     assert always == {"backups", "logs", "other values", "sources"}
-    assert {place["name"] for place in first["not_reached"]} - always == {
-        "attempts", "configuration", "counts of callers", "journal", "pauses", "reasons",
-    }  # fmt: skip
+    assert remains(second) == {}
+    assert set(remains(first)) == {
+        "route.orders",
+        "store.action",
+        "store.caller_day",
+        "store.definition",
+        "store.pause",
+    }
+    assert {"attempt.params", "delivery.error"} <= set(remains(first)["route.orders"])
     assert ANN not in json.dumps(first)
 
 

@@ -5,9 +5,23 @@ from __future__ import annotations
 import json
 
 import pytest
-from support.subject_bus import BEGIN, KEYS, READ, call, files_with, finish, open_subject_bus, person, send, small
+from support.subject_bus import (
+    BEGIN,
+    KEYS,
+    READ,
+    call,
+    files_with,
+    finish,
+    open_subject_bus,
+    person,
+    remains,
+    send,
+    small,
+)
 
 from esb import Reply
+from esb.admin.store import message_keys
+from esb.features.erasure import erasing
 from esb.features.erasure.store.subject import Subject
 
 ANN, BOB = "Qzann7", "Qzbob7"
@@ -60,13 +74,67 @@ async def test_an_erasure_waits_for_a_file_that_is_not_split_yet(tmp_path, is_ha
         assert BOB in json.dumps(await call(bus, "export", subject=f"customer={BOB}-id"))
 
 
-async def test_the_receipt_names_a_route_with_messages_from_before_its_key(tmp_path):
+@pytest.mark.parametrize("is_split", [False, True])
+async def test_messages_from_before_their_key_are_found_exported_held_and_erased(tmp_path, is_split):
+    def config(keys):
+        return (
+            small(steps=f'{{ split = "body.rows"{", " * bool(keys)}{keys} }}', route="")
+            if is_split
+            else small(route=keys)
+        )
+
+    async with open_subject_bus(tmp_path, config("")) as bus:
+        for mark in (ANN, BOB):
+            await send(bus, mark, rows=[person(mark)])
+        await bus.settled()
+        await bus.apply_config(config(KEYS))
+        found = await call(bus, "find", subject=SUBJECT)
+        assert (found["counts"]["messages"], found["counts"]["shared"], found["not_seen"]) == (1, is_split, [])
+        exported = json.dumps(await call(bus, "export", subject=SUBJECT))
+        assert (ANN in exported, BOB in exported) == (True, False)
+        assert not await bus.bus.store.query(message_keys.has_name, "customer")
+        held = await call(bus, "hold", subject=f"customer={BOB}-id", name="case-1", reason="lawsuit")
+        assert held["holds"][0]["messages"] == 1 + is_split
+        assert remains(await call(bus, "erase", subject=SUBJECT)) == {}
+        assert files_with(tmp_path / "var", ANN) == []
+
+
+async def test_messages_that_the_key_cannot_find_are_named(tmp_path):
+    other = '[route.scans]\nfrom = { memory = "scans" }\nto = ["erp"]'
+    async with open_subject_bus(tmp_path, f'{ORDERS}to = ["erp"]\n{other}') as bus:
+        for route, body in (("orders", "<order/>"), ("orders", json.dumps(person(ANN))), ("scans", "a letter")):
+            await bus.send(route, body)
+        await bus.settled()
+        await bus.apply_config(small() + other)
+        for verb, more in {"find": {}, "export": {}, "hold": {"name": "case-1", "reason": "lawsuit"}}.items():
+            unseen = (await call(bus, verb, subject=f"customer={BOB}-id", **more))["not_seen"]
+            assert [place["name"] for place in unseen] == ["messages of orders", "messages of scans"]
+        assert set(remains(await call(bus, "erase", subject=SUBJECT))) == {"keys.orders"}
+
+
+async def test_a_search_without_time_for_older_messages_names_the_command_that_computes_their_keys(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(erasing, "FIND_KEYS_S", -1)
     async with open_subject_bus(tmp_path, small(route="")) as bus:
         await send(bus, ANN)
         await bus.settled()
         await bus.apply_config(small())
-        receipt = await call(bus, "erase", subject=SUBJECT)
-        assert "messages of orders without the key" in [place["name"] for place in receipt["not_reached"]]
+        assert "esb subject keys customer" in (await call(bus, "find", subject=SUBJECT))["not_seen"][0]["what"]
+        assert await call(bus, "keys", name="customer") == {"saved": {"orders": 1}, "not_seen": []}
+        assert (await call(bus, "find", subject=SUBJECT))["counts"]["messages"] == 1
+
+
+async def test_the_name_of_a_shared_file_leaves_the_row_of_another_person_when_that_is_delivered(tmp_path):
+    async with open_subject_bus(tmp_path, splitting(READ, is_handed=False)) as bus:
+        bus.targets["erp"].answer("down for 10m")
+        await bus.send("orders", json.dumps({"rows": [person(ANN), person(BOB)]}), about={"name": f"{ANN}-id eczema"})
+        await bus.settled()
+        assert (await call(bus, "erase", subject=SUBJECT))["counts"]["waiting"] >= 1
+        await bus.advance(1000)
+        await finish(bus)
+        assert BOB.encode() in bus.targets["erp"].bodies[0]
+        assert files_with(tmp_path / "var", "eczema") == files_with(tmp_path / "var", ANN) == []
 
 
 async def test_a_message_that_a_case_drops_as_erased_is_erased_too(tmp_path):

@@ -88,7 +88,7 @@ async def test_a_shared_message_is_still_known_by_a_key_with_the_value(tmp_path:
         await bus.send("orders", rows, headers=headers)
         await bus.settled()
         assert len(bus.targets["erp"].bodies) == 2
-        assert "idempotency keys" in [place["name"] for place in receipt["not_reached"]]
+        assert "store.ledger" in [place["name"] for place in receipt["remains"]]
 
 
 async def test_a_file_with_the_key_is_shared_when_its_parts_have_keys_of_that_name(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sqlite3
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
@@ -70,7 +71,16 @@ def test_the_commands_reach_all_workers_and_a_stopped_bus(tmp_path: Path) -> Non
         assert receipt["targets"] == [{"target": "erp", "received": 0, "dropped": 12, "queued": 0}]
         assert bus.call("backup", str(tmp_path / "backup")).exit_code == 0
         assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
-    assert bus.json("subject", "erase", f"customer={BOB}-id", "--yes")["counts"]["messages"] == 3
+    erase = ("subject", "erase", f"customer={BOB}-id", "--yes")
+    result = bus.call(*erase)
+    assert (result.exit_code, "3 own messages" in result.stdout, "--accept backups" in result.stderr) == (1, True, True)
+    assert bus.call(*erase, "--accept", "backups").exit_code == 2
+    result = bus.call(*erase, "--accept", "backups", "--reason", "they expire in a week")
+    assert (result.exit_code, "closed with exceptions" in result.stdout, "complete" in result.stdout) == (
+        0,
+        True,
+        False,
+    )
     assert files_with(tmp_path / "var", BOB) == []
     assert bus.json("subject", "holds")["holds"] == []
     assert bus.call("account").exit_code == 0
@@ -94,9 +104,13 @@ def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(
         bus.json("subject", "release", "case", "--why", "closed")
     with bus.running("--workers", "3"):
         assert bus.json("subject", "holds")["holds"] == []
+        receipt = json.loads(bus.call("subject", "erase", SUBJECT, "--yes", "--json").stdout)
+        assert receipt["counts"]["messages"] >= 8
+        (place,) = receipt["remains"]
+        assert (place["count"], place["examples"][0][:8]) == (1, "retired/"), "the first store still has the hold"
+        shutil.rmtree(tmp_path / "var" / "retired")
         receipt = bus.json("subject", "erase", SUBJECT, "--yes")
         assert (receipt["complete"], len(receipt["stores"])) == (True, 3)
-        assert receipt["counts"]["messages"] >= 8
         assert bus.json("subject", "find", SUBJECT)["items"] == []
 
 

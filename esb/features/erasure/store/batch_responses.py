@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -19,6 +19,7 @@ _MEMBERS: Final = f"SELECT id, message FROM delivery WHERE batch <> '' AND batch
 _REFUSED: Final = (
     "SELECT d.id, d.message, a.batch FROM attempt a JOIN delivery d ON d.id = a.delivery WHERE a.batch <> ''"
 )
+_OF_BATCHES: Final = "SELECT id, message, error, note FROM delivery WHERE batch <> '' AND (error <> '' OR note <> '')"
 _TEXTS: Final = "SELECT m.route, d.error, d.note FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
 
 
@@ -28,25 +29,30 @@ def without_response(text: str) -> str:
     return text if found is None else text[: found.end()]
 
 
-def erase_responses(
-    db: sqlite3.Connection, subject: Subject, erased: Collection[int], find_hold: Callable[[int, str], str]
-) -> int:
-    """Deletes the copies that other messages have. Returns the number of copies that a hold keeps."""
-    on_hold = 0
-    for row, message in _find_other_members(db, set(erased)):
-        route, error, note = db.execute(_TEXTS, (row,)).fetchone()
-        if find_hold(message, route):
-            on_hold += 1
-            continue
-        db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
-        db.execute("UPDATE attempt SET params = NULL, batch = '' WHERE delivery = ?", (row,))
-        reason = f"its batch failed; the reason is {ERASED}" if subject.is_in(error) else without_response(error)
-        if reason != error:
-            query = "UPDATE delivery SET error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?2) WHERE id = ?3"
-            db.execute(query, (reason, fingerprint(reason), row))
-        note = "" if subject.is_in(note) else without_response(note)
-        db.execute("UPDATE delivery SET note = ? WHERE id = ?", (note, row))
-    return on_hold
+def find_responses(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> set[tuple[int, int]]:
+    """Delivery and message of the copies that other messages have. Retention may have deleted the subject's member of a
+    batch, so a response with the value counts too."""
+    named = (cells[:2] for cells in db.execute(_OF_BATCHES) if subject.is_in(cells[2:])) if subject.is_distinct else ()
+    return {(row, message) for row, message in (*_find_other_members(db, set(erased)), *named) if message not in erased}
+
+
+def find_route(db: sqlite3.Connection, delivery: int) -> str | None:
+    """The route of a delivery; None when it was pruned."""
+    route: str | None = (db.execute(_TEXTS, (delivery,)).fetchone() or (None,))[0]
+    return route
+
+
+def erase_response(db: sqlite3.Connection, subject: Subject, row: int) -> None:
+    """Deletes the copy that a delivery has."""
+    _, error, note = db.execute(_TEXTS, (row,)).fetchone()
+    db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
+    db.execute("UPDATE attempt SET params = NULL, batch = '' WHERE delivery = ?", (row,))
+    reason = f"its batch failed; the reason is {ERASED}" if subject.is_in(error) else without_response(error)
+    if reason != error:
+        query = "UPDATE delivery SET error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?2) WHERE id = ?3"
+        db.execute(query, (reason, fingerprint(reason), row))
+    note = "" if subject.is_in(note) else without_response(note)
+    db.execute("UPDATE delivery SET note = ? WHERE id = ?", (note, row))
 
 
 def _find_other_members(db: sqlite3.Connection, erased: set[int]) -> set[tuple[int, int]]:
@@ -59,4 +65,4 @@ def _find_other_members(db: sqlite3.Connection, erased: set[int]) -> set[tuple[i
             batches.add(batch)
     members = set(db.execute(_MEMBERS, (msgspec.json.encode(batches).decode(),)))
     members.update(*(refused[name] for name in batches))
-    return {(row, message) for row, message in members if message not in erased}
+    return members

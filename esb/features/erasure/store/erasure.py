@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.store import message_queries
 from esb.engine.staged.store.stages import is_at_step
@@ -25,9 +26,9 @@ from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unp
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.errors import EsbError
-from esb.features.erasure.store import batch_responses, holds, traces
+from esb.features.erasure.store import batch_responses, holds, mentions, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
-from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
+from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
 _LAST, _HEADERS, _CALLER = 1, 2, 4
@@ -111,25 +112,43 @@ class OnHold(EsbError):
     admin_status = 409
 
 
+class Copies(Struct, frozen=True):
+    """Data of the subject in the messages of other people: `responses` to batches by delivery and message, and
+    `mentions` in the fields of messages."""
+
+    responses: frozenset[tuple[int, int]] = frozenset()
+    mentions: frozenset[int] = frozenset()
+
+    @property
+    def messages(self) -> set[int]:
+        return {*self.mentions, *(message for _, message in self.responses)}
+
+
 class Plan(Struct, frozen=True):
-    """The messages that an erasure concerns: those that can be erased now, and the reason of each that stays."""
+    """The messages that an erasure concerns: those that can be erased now, and the reason of each that stays.
+    `copies` can be erased now, `waiting_copies` later."""
 
     family: Family
     erased: dict[int, Member]
     waiting: dict[int, tuple[Member, str]]
-    coverage: holds.Coverage = holds.Coverage()
+    copies: Copies = Copies()
+    waiting_copies: Copies = Copies()
+
+    @property
+    def waits(self) -> int:
+        """The number of messages that keep data of the subject for now."""
+        return len(self.waiting.keys() | self.waiting_copies.messages)
 
 
 class Effects(Struct, kw_only=True):
     """Counts of an erasure. `dropped` are the deliveries that it ends, `received` those that a target has or may have,
     `queued` those that the broker has, each by target. `due` are the rows that a lane may have in memory,
-    `asking` the messages whose requests have not ended, `responses_on_hold` the responses to batches that stay."""
+    `asking` the messages whose requests have not ended."""
 
     sent_records: int = 0
     held: int = 0
     groups: int = 0
     journal: int = 0
-    responses_on_hold: int = 0
     dropped: Counter[str] = msgspec.field(default_factory=Counter)
     received: Counter[str] = msgspec.field(default_factory=Counter)
     queued: Counter[str] = msgspec.field(default_factory=Counter)
@@ -145,6 +164,7 @@ class Unfinished(Struct, frozen=True):
     own: Sequence[int] = ()
     shared: Sequence[int] = ()
     wholes: Sequence[int] = ()
+    copies: Copies = Copies()
 
 
 _decode = msgspec.msgpack.Decoder(Unfinished).decode
@@ -170,10 +190,10 @@ def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, lin
     search.add_keyed()
     for link in links:
         search.follow(link)
-    for item in read_unfinished(db):
-        if _is_same(subject, item.subject):
-            search.add_known(item.own, item.shared, item.wholes)
-    return _decide(db, sources, search.finish())
+    earlier = [item for item in read_unfinished(db) if _is_same(subject, item.subject)]
+    for item in earlier:
+        search.add_known(item.own, item.shared, item.wholes)
+    return _decide(db, sources, subject, search.finish(), [item.copies for item in earlier])
 
 
 def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Plan:
@@ -182,17 +202,21 @@ def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Pla
         return Plan(Family(), {}, {})
     search = FamilySearch(db, sources, item.subject)
     search.add_known(item.own, item.shared, item.wholes)
-    return _decide(db, sources, search.finish())
+    return _decide(db, sources, item.subject, search.finish(), [item.copies])
 
 
-def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
+def _decide(
+    db: sqlite3.Connection,
+    sources: Sources,
+    subject: Subject,
+    family: Family,
+    known: Sequence[Copies],
+) -> Plan:
     members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
-    if not members:
-        return Plan(family, {}, {})
-    plan = Plan(family, {}, {}, holds.read_coverage(db, sources))
+    plan, coverage = Plan(family, {}, {}), holds.read_coverage(db, sources)
     in_groups = read_members(db)
     for item in members:
-        if hold := plan.coverage.find_hold(item.row, item.route):
+        if hold := coverage.find_hold(item.row, item.route):
             why = f"legal hold {hold}"
         elif item.row in family.own:
             why = _find_batch(db, sources, item, family)
@@ -202,7 +226,31 @@ def _decide(db: sqlite3.Connection, sources: Sources, family: Family) -> Plan:
             plan.waiting[item.row] = (item, why)
         else:
             plan.erased[item.row] = item
-    return plan
+    return _add_copies(db, subject, plan, coverage, known)
+
+
+def _add_copies(
+    db: sqlite3.Connection, subject: Subject, plan: Plan, coverage: holds.Coverage, known: Sequence[Copies]
+) -> Plan:
+    """`known` are the copies that earlier erasures wait for: the messages that led to them are erased."""
+    responses = batch_responses.find_responses(db, subject, plan.erased).union(*(item.responses for item in known))
+    is_held = {
+        (row, message): bool(coverage.find_hold(message, route))
+        for row, message in responses
+        if (route := batch_responses.find_route(db, row)) is not None
+    }
+    origins = {*plan.family.shared, *(message for _, message in responses)}
+    others = mentions.find_successors(db, origins).union(*(item.mentions for item in known))
+    others -= {*plan.erased, *plan.waiting}
+    must_stay = dict(mentions.find_mentions(db, subject, others, coverage.find_hold))
+    now, later = (
+        Copies(
+            frozenset(item for item, waits in is_held.items() if waits == is_later),
+            frozenset(row for row, waits in must_stay.items() if waits == is_later),
+        )
+        for is_later in (False, True)
+    )
+    return replace(plan, copies=now, waiting_copies=later)
 
 
 def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
@@ -293,7 +341,10 @@ def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str,
     effects = count_effects(db, plan)
     own_keys = _read_keys(db, [row for row in rows if row in own])
     effects.groups = erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
-    effects.responses_on_hold = batch_responses.erase_responses(db, subject, rows, plan.coverage.find_hold)
+    for delivery, _ in plan.copies.responses:
+        batch_responses.erase_response(db, subject, delivery)
+    for row in plan.copies.mentions:
+        mentions.erase_mention(db, subject, row)
     traces.erase_reports(transaction, {item.uid for item in plan.erased.values()})
     _end_deliveries(transaction, rows)
     retention.delete_bodies(transaction, rows)
@@ -303,7 +354,7 @@ def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str,
         _end_message(transaction, member)
     transaction.erased_deliveries = effects.due
     _save_rest(db, subject, plan, receipt)
-    counts = f"{len(rows)} erased, {len(plan.waiting)} kept, {effects.dropped.total()} deliveries dropped"
+    counts = f"{len(rows)} erased, {plan.waits} kept, {effects.dropped.total()} deliveries dropped"
     log_action(transaction, act, f"subject by {subject.name}, receipt {receipt}: {counts}")
     return effects
 
@@ -319,7 +370,7 @@ def _is_own_key(
     db: sqlite3.Connection, subject: Subject, keys: Collection[tuple[str, str]], own: Collection[int], key: str
 ) -> bool:
     """Whether the key of a group is the subject's value, or a business key that only its own messages have."""
-    if key in subject.spellings or (len(subject.value) >= MIN_DISTINCT_CHARS and subject.is_in(key)):
+    if key in subject.spellings or (subject.is_distinct and subject.is_in(key)):
         return True
     named = [f"{name}={value}" for name, value in keys if value == key]
     found = (item for text in named for item in message_queries.messages(db, key=text, limit=len(own) + 1))
@@ -364,13 +415,11 @@ def _end_message(transaction: Transaction, member: Member) -> None:
 
 def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:
     rest, family = Unfinished(receipt), plan.family
-    if plan.waiting:
+    if plan.waits:
         own, shared = ([row for row in plan.waiting if row in rows] for rows in (family.own, family.shared))
-        rest = Unfinished(receipt, subject, own, shared, sorted(family.wholes))
+        rest = Unfinished(receipt, subject, own, shared, sorted(family.wholes), plan.waiting_copies)
     about = msgspec.msgpack.encode(rest)
-    db.execute(
-        "REPLACE INTO erasure (id, about, is_purged, waits) VALUES (?, ?, 0, ?)", (receipt, about, len(plan.waiting))
-    )
+    db.execute("REPLACE INTO erasure (id, about, is_purged, waits) VALUES (?, ?, 0, ?)", (receipt, about, plan.waits))
 
 
 def mark_maybe_sent(transaction: Transaction, deliveries: Collection[int]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +18,7 @@ from esb.admin.store import message_queries
 from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
+from esb.engine.store.records import BusinessKeys
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import StoreError
@@ -41,7 +42,7 @@ class Sources(Struct, frozen=True):
     """The means to read the content of a store. `keyed_routes` are the routes whose messages get each key, by its name,
     there or in a later route; `splitting_routes` those whose parts get it; `subscribers` the routes that read topics,
     `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`. With
-    `keys_by_value` the key 100.0 is the key 100."""
+    `keys_by_value` the key 100.0 is the key 100. `late_keys` are computed for rows that were stored without them."""
 
     bodies: BodyFiles
     keyed_routes: dict[str, set[str]] = {}
@@ -50,6 +51,7 @@ class Sources(Struct, frozen=True):
     splitting_routes: dict[str, set[str]] = {}
     answering_by_place: Collection[str] = ()
     keys_by_value: bool = False
+    late_keys: Mapping[int, BusinessKeys] = {}
 
     def spellings_of(self, subject: Subject) -> set[str]:
         """The texts under which the subject's key may be stored."""
@@ -110,6 +112,10 @@ class FamilySearch:
         for value in self._spellings:
             for row in message_queries.messages(self._db, key=f"{name}={value}", limit=-1):
                 for member in filter(self._has_value, self._read("WHERE m.id = ?", row.row)):
+                    self._add_with_origins(member, is_own=True)
+        for number, keys in self._sources.late_keys.items():
+            if not self._spellings.isdisjoint(_as_set(keys.get(name)) or ()):
+                for member in filter(self._has_value, self._read("WHERE m.id = ?", number)):
                     self._add_with_origins(member, is_own=True)
         if routes := self._sources.keyed_routes.get(name):
             for member in self._select(_WITHOUT_KEYS):
@@ -282,7 +288,7 @@ class FamilySearch:
 
     def _select(self, query: str, *values: object) -> Iterator[Member]:
         for row, uid, made, route, state, parent, keys, gathered_into, cause in self._db.execute(query, values):
-            found = unpack_keys(keys).get(self._subject.name)
+            found = {**self._sources.late_keys.get(row, {}), **unpack_keys(keys)}.get(self._subject.name)
             yield Member(row, uid, made, route, state, parent, _as_set(found), gathered_into, cause == "erased")
 
 

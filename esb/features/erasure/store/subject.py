@@ -29,6 +29,11 @@ class Subject(Struct, frozen=True):
         return f"Subject({self.name})"
 
     @property
+    def is_distinct(self) -> bool:
+        """Whether the value is long enough to mean the person in any text."""
+        return len(self.value) >= MIN_DISTINCT_CHARS
+
+    @property
     def spellings(self) -> set[str]:
         """The value with composed and with decomposed accents."""
         return {self.value, unicodedata.normalize("NFC", self.value), unicodedata.normalize("NFD", self.value)}

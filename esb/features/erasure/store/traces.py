@@ -13,7 +13,7 @@ from esb.engine.store.encryption.key_names import read_names, stored_name, store
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Family, Member
-from esb.features.erasure.store.subject import ERASED, MIN_DISTINCT_CHARS, Subject
+from esb.features.erasure.store.subject import ERASED, Subject
 from esb.features.replay import records
 
 _REQUESTS = ("view payloads", "refused login", "refused request")
@@ -80,7 +80,7 @@ def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collect
     these messages."""
     count, condition = 0, f"(why <> '' OR what IN {_REQUESTS}) AND NOT {journal_chain.IS_CHAIN_ACTION}"
     for item in journal_chain.read_records(transaction.db, condition):
-        is_distinct = len(subject.value) >= MIN_DISTINCT_CHARS
+        is_distinct = subject.is_distinct
         has_reason = subject.is_in(item.why) and (is_distinct or item.object.partition(" ")[2][:36] in uids)
         has_path = item.what in _REQUESTS and subject.is_in(item.object)
         has_path = has_path and (is_distinct or f"/{subject.value} " in f"{item.object} ")

@@ -1,0 +1,134 @@
+"""The search at the end of an erasure. A request waits for it only for a while, and the next one lets it go on."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sqlite3
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final, TypedDict
+
+from esb.admin.api.merge_rules import Identity, Listed
+from esb.admin.control_bus import ControlBus
+from esb.config.model import Config
+from esb.config.sections.part_keys import part_keys
+from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
+from esb.errors import EsbError
+from esb.features.erasure.store.content_search import ContentSearch
+from esb.features.erasure.store.full_search import Finds, FullSearch
+from esb.features.erasure.store.subject import ERASED, Subject
+
+REQUEST_S: Final = 10.0
+"""Seconds that one request of a running bus searches. Workers and nodes have a limited time to answer."""
+
+_FIELD: Final = re.compile(r"""(\w+)["']?\]?\)*\s*\}""")
+_WHAT: Final = {
+    "route": "messages have the value",
+    "store": "rows of the store have the value",
+    "files": "files of the data folder have the value",
+    "binary": "bodies without the key are binary or damaged, and cannot be searched",
+    "other-files": "files of the data folder are binary or cannot be read",
+    "keys": "the key cannot be computed for messages that lack it",
+    "backups": "backups from before the erasure are not searched",
+    "broker": "its queues cannot be searched, and may still have erased deliveries",
+    "search": "the search has failed",
+}
+_DROPPED: Final = """SELECT d.note FROM message m JOIN delivery d ON d.message = m.id WHERE m.cause = 'erased'
+AND d.state = 'dropped' AND d.maybe_sent"""
+
+
+class Remainder(TypedDict):
+    """A place that has the value, or that was not searched. `examples` are ids of messages, or names of files."""
+
+    name: Identity[str]
+    what: str
+    count: int
+    columns: list[str]
+    examples: list[str]
+
+
+class Proof(TypedDict):
+    """The result of the search, once `is_searched` is true. `accepted` are the places that the request has named.
+    `labels` are the names behind which a short value was searched; "" for a longer one."""
+
+    is_searched: bool
+    remains: list[Remainder]
+    accepted: list[Remainder]
+    labels: Listed[str]
+
+
+class FinalSearch:
+    """The search of one erasure in one store."""
+
+    def __init__(self, config: Config, subject: Subject, without_keys: Collection[tuple[str, int]] = ()) -> None:
+        labels = sorted({subject.name, *_field_names(config, subject.name)})
+        self._content = ContentSearch(subject, labels)
+        self._search = FullSearch(config.data_folder, subject.name, self._content)
+        self._search.places |= {("keys", route): Finds(count=count) for route, count in without_keys}
+        self._steps = self._search.steps()
+        self._labels = "" if subject.is_distinct else ", ".join(labels)
+        self._turn = asyncio.Lock()
+        self.is_done = False
+
+    async def proceed(self, control: ControlBus) -> bool:
+        """Searches on, also when the caller stops waiting. Returns whether it has ended in this call."""
+        return await asyncio.shield(self._proceed(control))
+
+    async def _proceed(self, control: ControlBus) -> bool:
+        loop = asyncio.get_running_loop()
+        until = loop.time() + REQUEST_S
+        async with self._turn:
+            if self.is_done:
+                return False
+            try:
+                while await asyncio.to_thread(next, self._steps, True) is None:
+                    if control.bus is not None and loop.time() > until:
+                        return False
+                self._search.places |= await control.query(_find_outside, control.config.bus.broker != "embedded")
+            except (EsbError, sqlite3.Error, OSError, ValueError) as error:
+                self._search.places["search", ""] = Finds(examples=[str(error)], count=1)
+            self.is_done = True
+            return True
+
+    def describe(self, accepted: Collection[str]) -> Proof:
+        places = sorted(self._search.places.items()) if self.is_done else []
+        found = [self._describe_place(kind, name, finds) for (kind, name), finds in places]
+        return {
+            "is_searched": self.is_done,
+            "remains": [item for item in found if item["name"] not in accepted],
+            "accepted": [item for item in found if item["name"] in accepted],
+            "labels": self._labels,
+        }
+
+    def _describe_place(self, kind: str, name: str, finds: Finds) -> Remainder:
+        examples = finds.examples if kind in ("route", "binary") else list(map(self._without_value, finds.examples))
+        return {
+            "name": f"{kind}.{name}" if name else kind, "what": _WHAT[kind], "count": finds.count,
+            "columns": sorted(finds.columns), "examples": examples,
+        }  # fmt: skip
+
+    def _without_value(self, path: str) -> str:
+        return "/".join(f"({ERASED})" if self._content.is_in(name.encode()) else name for name in path.split("/"))
+
+
+def _field_names(config: Config, key: str) -> set[str]:
+    """The last name in each template of the key: `no` for `{body.customer.no}`."""
+    texts = (keys.get(key, "") for route in config.routes.values() for keys in (route.keys, part_keys(route)))
+    return {name for text in texts for name in _FIELD.findall(text)}
+
+
+def _find_outside(db: sqlite3.Connection, has_broker: bool) -> dict[tuple[str, str], Finds]:
+    """The backups of the journal that are still in their place, and the erased deliveries that the broker may have."""
+    recorded = {folder for (folder,) in db.execute("SELECT object FROM action WHERE what = 'backup'")}
+    backups = sorted(folder for folder in recorded if _may_exist(Path(folder)))
+    queued = sum(note == MAYBE_SENT_NOTE for (note,) in db.execute(_DROPPED)) if has_broker else 0
+    places = {("backups", ""): Finds(examples=backups[-3:], count=len(backups)), ("broker", ""): Finds(count=queued)}
+    return {place: finds for place, finds in places.items() if finds.count}
+
+
+def _may_exist(folder: Path) -> bool:
+    try:
+        return folder.exists()
+    except OSError:
+        return True

@@ -1,0 +1,236 @@
+"""Searches all that a store has for a value: each cell of each table of its schema, its large bodies, and the other
+files of the data folder. It reads a few rows at a time, so that it never holds up the writer. Never writes."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.api.addresses import PORT_FILE
+from esb.config.locations import bus_data_folder
+from esb.config.pseudonyms import KEY_FILE
+from esb.engine.store.encryption.columns import KEY_TABLES
+from esb.engine.store.encryption.key_names import open_name
+from esb.engine.store.encryption.sealing import cipher_of, open_cell, read_stored
+from esb.engine.store.outbox.rows import unpack_keys
+from esb.engine.store.sqlite.body_file import BODIES_FOLDER, ENCRYPTED_SUFFIX, body_file_of
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
+from esb.errors import EsbError
+from esb.features.erasure.store.content_search import ContentSearch, Result, is_binary, pieces_of
+
+ROWS_PER_STEP: Final = 200
+MAX_EXAMPLES: Final = 10
+
+_OF_STORE: Final = (DATABASE_NAME, f"{DATABASE_NAME}-wal", f"{DATABASE_NAME}-shm", BODIES_FOLDER)
+"""Read through SQLite only: closing one of its files would drop the locks of this process."""
+_WITHOUT_CONTENT: Final = ("inflight", "lock", "home", "reserve", "limits", KEY_FILE, PORT_FILE)
+"""Files and folders with only hashes, random bytes and the numbers of processes, files and ports."""
+_OWNERS: Final = {
+    "message": "SELECT id, uid, route FROM message WHERE id = ?",
+    "delivery": "SELECT m.id, m.uid, m.route FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?",
+}
+_RELATED_KEYS: Final = """SELECT keys FROM message WHERE id IN (?1, (SELECT parent FROM message WHERE id = ?1),
+(SELECT min(id) FROM message WHERE parent = ?1))"""
+_BODY_OWNERS: Final = {"message": ("body", "edited"), "delivery": ("body", "edited"), "sent": ("body",)}
+
+Row = dict[str, Any]
+
+
+class Finds(Struct):
+    """The finds in one place. `examples` are ids of messages, or names of files."""
+
+    columns: set[str] = set()
+    examples: list[str] = []
+    count: int = 0
+
+
+class FullSearch:
+    """`places` fills while `steps` runs. A place is a kind and a name: `route` for messages with the value, `store`
+    for other rows, and `files`; `binary` and `other-files` for content that cannot be searched."""
+
+    def __init__(self, folder: Path, key: str, content: ContentSearch) -> None:
+        self.places: dict[tuple[str, str], Finds] = {}
+        self._folder = folder
+        self._root = bus_data_folder(folder)
+        self._key = key
+        self._content = content
+        self._bodies: dict[int, Result] = {}
+        self._counts_files = next(iter(find_stores(self._root).values()), folder) == folder  # all workers find them
+        self._counted: set[tuple[str, str]] = set()
+
+    def steps(self) -> Iterator[None]:
+        """Blocks in each step. Raises StoreError, sqlite3.Error and OSError."""
+        with closing(connect_read_only(self._folder / DATABASE_NAME)) as db:
+            for table in _list_tables(db):
+                for rows in _read_chunks(db, table):
+                    for row, column in self._find_cells(table, rows):
+                        self._add_row(db, table, row, column, Result.FOUND)
+                    if table == "body":
+                        self._search_bodies(rows)
+                    yield
+            yield from self._search_body_files()
+            yield from self._add_bodies(db)
+        yield from self._search_files()
+
+    def _find_cells(self, table: str, rows: Sequence[Row]) -> Iterator[tuple[Row, str]]:
+        """Each row and column with the value. Most chunks, and most rows of the others, end at the quick test."""
+        cells = [_cells(table, row, self._key) for row in rows]
+        if self._content.may_be_in([cell for some in cells for cell in some.values()]):
+            for row, some in zip(rows, cells, strict=True):
+                if self._content.may_be_in(list(some.values())):
+                    yield from ((row, name) for name, cell in some.items() if self._content.is_in_cell(cell))
+
+    def _search_bodies(self, rows: Sequence[Row]) -> None:
+        bodies = {row["id"]: row["data"] for row in rows if row["data"]}
+        may_have = self._content.may_be_in(list(bodies.values()))
+        for number, data in bodies.items():
+            if (may_have or is_binary(data)) and (result := self._content.search(iter((data,)))):
+                self._bodies[number] = result
+
+    def _search_body_files(self) -> Iterator[None]:
+        """Goes by the folder, which also has the files that no row names."""
+        for path in (self._folder / BODIES_FOLDER).iterdir():
+            name = path.name.removesuffix(ENCRYPTED_SUFFIX)
+            if not name.isdecimal():
+                self._search_file(path)
+                continue
+            try:
+                result = self._content.search(body_file_of(self._folder, name).pieces())
+            except FileNotFoundError:  # it was pruned just now
+                continue
+            except (OSError, EsbError):
+                result = Result.UNREADABLE
+            if result:
+                self._bodies[int(name)] = result
+            yield
+
+    def _add_bodies(self, db: sqlite3.Connection) -> Iterator[None]:
+        """Finds the messages of the bodies. No index leads to them."""
+        unowned = set(self._bodies)
+        for table, columns in _BODY_OWNERS.items() if unowned else ():
+            for rows in _read_chunks(db, table, columns):
+                for row, number in ((row, row[name]) for row in rows for name in columns):
+                    if number in self._bodies:
+                        unowned.discard(number)
+                        self._add_row(db, table, row, "body", self._bodies[number])
+                yield
+        for number in unowned:
+            is_stored = db.execute("SELECT 1 FROM body WHERE id = ?", (number,)).fetchone()
+            file = body_file_of(self._folder, str(number))
+            if is_stored or file.plain_path.exists() or file.encrypted_path.exists():
+                self._add("store" if Result.FOUND in self._bodies[number] else "binary", "body", "body.data")
+
+    def _add_row(self, db: sqlite3.Connection, table: str, row: Row, column: str, result: Result) -> None:
+        """A binary body of a message with the key is judged by that key."""
+        owner = _find_owner(db, table, row)
+        if Result.FOUND in result:
+            place = ("store", table, "") if owner is None else ("route", owner[2], owner[1])
+            self._add(place[0], place[1], f"{table}.{column}", place[2])
+        elif owner and not any(self._key in unpack_keys(keys) for (keys,) in db.execute(_RELATED_KEYS, owner[:1])):
+            self._add("binary", owner[2], f"{table}.{column}", owner[1])
+
+    def _search_files(self) -> Iterator[None]:
+        """All files but those of the stores in use, which their workers search."""
+        stores = {self._folder, *find_stores(self._root).values()}
+        for name, folders, files in os.walk(self._root, onerror=self._add_unreadable):
+            folder = Path(name)
+            known = (*_OF_STORE,) * (folder in stores) + _WITHOUT_CONTENT * self._is_own_folder(folder, files)
+            folders[:] = [item for item in folders if item not in known]
+            for path in (folder / item for item in files if item not in known):
+                if path.name == DATABASE_NAME:
+                    yield from self._search_other_store(path)
+                elif path.is_file() and path.name not in _OF_STORE:
+                    self._search_file(path)
+                yield
+
+    def _is_own_folder(self, folder: Path, files: Sequence[str]) -> bool:
+        return folder in (self._root, self._root / "workers") or DATABASE_NAME in files
+
+    def _search_other_store(self, file: Path) -> Iterator[None]:
+        """A retired store or a copy. Its free pages have deleted rows, so its bytes are searched too."""
+        self._search_file(file, ignored=Result.UNREADABLE)
+        try:
+            with closing(connect_read_only(file)) as db:
+                for table in _list_tables(db):
+                    for rows in _read_chunks(db, table):
+                        bodies = [row["data"] for row in rows if table == "body" and row["data"]]
+                        if any(self._find_cells(table, rows)) or any(map(self._content.is_in_cell, bodies)):
+                            self._add_file(file, Result.FOUND)
+                        yield
+        except (EsbError, sqlite3.Error):
+            self._add_file(file, Result.UNREADABLE)
+
+    def _search_file(self, path: Path, ignored: Result = Result.NOTHING) -> None:
+        try:
+            with path.open("rb") as file:
+                is_named = self._content.is_in(os.fsencode(path.relative_to(self._root)))
+                self._add_file(path, Result.FOUND if is_named else self._content.search(pieces_of(file)) & ~ignored)
+        except OSError as error:
+            self._add_unreadable(error, path)
+
+    def _add_unreadable(self, error: OSError, path: Path | None = None) -> None:
+        if not isinstance(error, FileNotFoundError):
+            self._add_file(path or Path(error.filename), Result.UNREADABLE)
+
+    def _add_file(self, path: Path, result: Result) -> None:
+        if result:
+            name = os.fsencode(path.relative_to(self._root)).decode(errors="replace")
+            self._add("files" if Result.FOUND in result else "other-files", "", "", name)
+
+    def _add(self, kind: str, name: str, column: str, example: str = "") -> None:
+        finds = self.places.setdefault((kind, name), Finds())
+        finds.columns.update(filter(None, [column]))
+        if not example or (kind, example) not in self._counted:
+            self._counted.add((kind, example))
+            finds.count += self._counts_files or kind not in ("files", "other-files")
+            finds.examples += [example] if example and len(finds.examples) < MAX_EXAMPLES else []
+
+
+def _list_tables(db: sqlite3.Connection) -> list[str]:
+    return [name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name")]
+
+
+def _read_chunks(db: sqlite3.Connection, table: str, columns: Sequence[str] = ("*",)) -> Iterator[list[Row]]:
+    """The opened rows in the order of their key. Each chunk is a query of its own."""
+    described = db.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()
+    key = [name for name, place in sorted(described, key=lambda item: item[1]) if place] or ["rowid"]
+    names = [*key, *([name for name, _ in described] if "*" in columns else columns)]
+    order, cipher = ", ".join(f'"{name}"' for name in key), cipher_of(db)
+    select = "SELECT {} FROM {}".format(", ".join(f'"{name}"' for name in names), f'"{table}"')
+    condition, last = "", ()
+    while found := read_stored(db, f"{select} {condition} ORDER BY {order} LIMIT {ROWS_PER_STEP}", last):
+        condition, last = f"WHERE ({order}) > ({', '.join('?' * len(key))})", found[-1][: len(key)]
+        rows = [dict(zip(names, cells, strict=True)) for cells in found]
+        for row in rows if cipher.is_on else ():
+            if table in KEY_TABLES:
+                row["scope"], row["key"] = open_name(cipher, (row["scope"], row["key"]))
+            row.update({name: open_cell(cipher, cell) for name, cell in row.items()})
+        yield rows
+
+
+def _cells(table: str, row: Row, key: str) -> dict[str, bytes]:
+    """The texts and bytes of a row. Its numbers are the bus's own, and the content of a body is searched apart. A
+    caller is a name, which a short value may be too."""
+    row = {**row, "caller": f"{key}: {row['caller']}"} if row.get("caller") else row
+    cells = {
+        name: cell.encode() if type(cell) is str else cell
+        for name, cell in row.items()
+        if cell and type(cell) in (str, bytes)
+    }
+    return {name: cell for name, cell in cells.items() if name not in ("data", "file")} if table == "body" else cells
+
+
+def _find_owner(db: sqlite3.Connection, table: str, row: Row) -> tuple[int, str, str] | None:
+    """Row, id and route of the message that a row belongs to."""
+    for name in (table,) if table in _OWNERS else _OWNERS:
+        if type(number := row.get("id" if table == name else name)) is int:
+            owner: tuple[int, str, str] | None = db.execute(_OWNERS[name], (number,)).fetchone()
+            return owner
+    return None

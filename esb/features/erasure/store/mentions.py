@@ -1,0 +1,74 @@
+"""The value in the rows of other people: in the name of a shared file that its parts have inherited, and in the reason
+that the copy of a dead letter has from its batch."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Collection, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from esb.engine.store.outbox.rows import HELD_STATES, pack, unpack_values
+from esb.features.erasure.store.batch_responses import without_response
+from esb.features.erasure.store.subject import ERASED, Subject
+from esb.message.delivery_marks import VARIABLES_KEY
+
+_SUCCESSORS: Final = """WITH RECURSIVE later (id) AS (SELECT value FROM json_each(?)
+UNION SELECT m.id FROM message m JOIN later ON m.parent = later.id) SELECT id FROM later"""
+_FIELDS: Final = f"""SELECT route, headers, source, state IN {("open", *HELD_STATES)} OR EXISTS (SELECT 1 FROM delivery
+WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
+_OF_DELIVERIES: Final = {
+    ("delivery", "params"): "id", ("delivery", "note"): "id", ("sent", "record"): "delivery"
+}  # fmt: skip
+
+
+def find_successors(db: sqlite3.Connection, rows: Collection[int]) -> set[int]:
+    """These messages, and all that are made of them."""
+    return {row for (row,) in db.execute(_SUCCESSORS, (msgspec.json.encode(list(rows)).decode(),))}
+
+
+def find_mentions(
+    db: sqlite3.Connection, subject: Subject, rows: Collection[int], find_hold: Callable[[int, str], str]
+) -> Iterator[tuple[int, bool]]:
+    """Those of these messages that have the value in a header or a source field, each with whether it must stay as it
+    is for now: its route or its target may still need the field."""
+    for row in rows:
+        for route, headers, source, is_open in db.execute(_FIELDS, (row,)).fetchall():
+            fields = unpack_values(headers), unpack_values(source)
+            if _clean_fields(subject, *fields) != fields:
+                yield row, bool(is_open or find_hold(row, route))
+
+
+def erase_mention(db: sqlite3.Connection, subject: Subject, row: int) -> None:
+    """Removes the value from the fields of a message, and from the addresses and headers that were made of them."""
+    _, headers, source, _ = db.execute(_FIELDS, (row,)).fetchone()
+    cleaned = _clean_fields(subject, unpack_values(headers), unpack_values(source))
+    db.execute("UPDATE message SET headers = ?, source = ? WHERE id = ?", (*(pack(it) for it in cleaned), row))
+    deliveries = db.execute("SELECT id FROM delivery WHERE message = ?", (row,)).fetchall()
+    for (table, column), key in _OF_DELIVERIES.items() if subject.is_distinct else ():
+        for (number,) in deliveries:
+            (cell,) = db.execute(f"SELECT {column} FROM {table} WHERE {key} = ?", (number,)).fetchone() or (None,)
+            before = msgspec.msgpack.decode(cell) if isinstance(cell, bytes) else cell
+            if (after := _clean(subject, before)) != before:
+                cell = msgspec.msgpack.encode(after) if isinstance(cell, bytes) else after
+                db.execute(f"UPDATE {table} SET {column} = ? WHERE {key} = ?", (cell, number))
+
+
+def _clean_fields(subject: Subject, headers: dict[str, Any], source: dict[str, Any]) -> tuple[Any, Any]:
+    """A short value is in many fields by chance, and is removed only from the name of the file."""
+    if "delivery" in source and isinstance(reason := source.get("reason"), str):
+        reason = without_response(reason)
+        source = {**source, "reason": ERASED if subject.is_distinct and subject.is_in(reason) else reason}
+    if subject.is_distinct:
+        return _clean(subject, headers), _clean(subject, source)
+    return headers, {name: _clean(subject, item) if name == "name" else item for name, item in source.items()}
+
+
+def _clean(subject: Subject, tree: Any) -> Any:
+    """A text with the value goes whole: the rest of a file's name may describe the person. Variables are content."""
+    if isinstance(tree, dict):
+        return {name: item if name == VARIABLES_KEY else _clean(subject, item) for name, item in tree.items()}
+    if isinstance(tree, list):
+        return [_clean(subject, item) for item in tree]
+    return f"({ERASED})" if isinstance(tree, str) and subject.is_in(tree) else tree
