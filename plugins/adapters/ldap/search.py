@@ -64,6 +64,7 @@ class DirectorySearch:
         options = self._options
         with open_ldap(options.ldap, options.tls.client(self._context.folder), self._context.timeout) as connection:
             connection.auto_range = False  # ldap3 would fail for a server without a schema
+            connection.empty_attributes = False  # with them ldap3 fails at the response to a request for a range
             if password is not None:
                 if not password:  # a server takes such a bind for an anonymous one (RFC 4513, 5.1.2)
                     raise Unauthorized("the password for the directory is empty")
