@@ -163,13 +163,13 @@ def erase(
         raise CommandError(f"C812 not complete: the value is left, or a place was not searched; {advice}", 1)
 
 
-def _finish_search(file: Path | None, request: Mapping[str, object], begun: Proof) -> Proof:
+def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof) -> Proof:
     """A large store needs several requests for its search."""
-    proof: Proof = begun
-    while not proof["is_searched"]:
+    while not last["is_searched"]:
         print_line("the messages are erased; the search for what is left goes on", err=True)
-        proof = call_api(file, "POST", "/subject/search", request)
-    return proof
+        response: Proof = call_api(file, "POST", "/subject/search", request)
+        last = response
+    return last
 
 
 def _confirm(found: Found) -> None:
