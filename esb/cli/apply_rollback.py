@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 @click.option("--move", "moves", multiple=True, metavar="OLD=NEW", help="The same --move options as for esb plan.")
 @click.option("--why", "--reason", "why", help="The reason; stored in the history.")
 @click.option(
-    "--probe", is_flag=True, help="Apply only if every new or changed target can be reached and accepts the login."
+    "--probe",
+    is_flag=True,
+    help="Apply only if every new or changed target, and the source of each new route, responds.",
 )
 @click.option("--break-glass", metavar="REASON", help="Apply without the required signatures; this raises an alarm.")
 @update_option

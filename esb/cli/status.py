@@ -59,6 +59,8 @@ def _print_status(response: BusStatus) -> None:
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
     for line in (*list_problems(response), *format_contacts(list_troubled_routes(response))):
         print_line(line)
+    for draft in response.get("drafts", ()):
+        print_line(f"{draft['title']}: {draft['command']}")
     restored = restore_reasons(response)
     routes = [
         [

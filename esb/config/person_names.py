@@ -36,3 +36,9 @@ def listed_people(config: Config, names: Iterable[str]) -> list[str]:
     return sorted({
         comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names
     })  # fmt: skip
+
+
+def without_provider(person: str, config: Config) -> str:
+    """The name for notifications: `ann@example.org@sso` gets mail as `ann@example.org`, and `ann@sso` is no address."""
+    name, _, provider = person.rpartition("@")
+    return name if name and provider in config.auth else person

@@ -12,6 +12,7 @@ from typing import TypedDict
 from msgspec import Struct, to_builtins
 
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
+from esb.admin.changes.new_routes import RouteNote, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.serializers import TargetWaiting, WithNext
@@ -88,6 +89,7 @@ class PlanJson(PlanHashes, WithNext):
     begins: list[NewSubscription]
     events: list[UnreadEvents]
     as_planned: list[TargetWaiting]
+    notes: list[RouteNote]
     impact: ImpactJson
     refused: bool
 
@@ -117,7 +119,15 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
     return targets
 
 
-def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int, moves: Mapping[str, str]) -> PlanJson:
+def build_plan(
+    running: PlanBasis,
+    config: Config,
+    registry: Registry,
+    last: int,
+    moves: Mapping[str, str],
+    *,
+    is_draft: bool = False,
+) -> PlanJson:
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
     if running.config.hash != config.hash:
         require_rules(config, running.config, SystemClock().now())
@@ -144,6 +154,7 @@ def build_plan(running: PlanBasis, config: Config, registry: Registry, last: int
         "running": running.config.hash, "wanted": config.hash, "exact": running.exact,
         "changes": to_builtins(differences), "waiting": to_builtins(left), "begins": begins,
         "events": [{"subscription": name, "events": number} for name, number in unread.items()], "as_planned": others,
+        "notes": asyncio.run(describe_new_routes(running.config, config, registry, is_draft=is_draft)),
         "impact": impact_json(impact), "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),
         "refused": running.running and refused,
@@ -216,6 +227,8 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
     """The warnings of a plan. Serious ones begin with "! "."""
     if response["refused"]:
         yield "! restart needed: esb cannot make this change while it runs"
+    for note in sorted(response["notes"], key=lambda note: not note["is_serious"]):
+        yield f"{'! ' * note['is_serious']}route {note['route']} {note['text']}"
     for item in response["waiting"]:
         destination = (
             f"they are sent to {item['to']}"

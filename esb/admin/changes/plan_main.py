@@ -51,7 +51,7 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
         config = load(file, registry, text_overrides=request.texts, new_lookups=request.new_lookups)
         with open_plan_basis(file, config, registry, request.running, file) as running:
             moves = parse_moves(request.moves, running.config, config)
-            plan = build_plan(running, config, registry, request.last, moves)
+            plan = build_plan(running, config, registry, request.last, moves, is_draft=bool(request.texts))
             stable = [running.config.stable_hash, config.stable_hash]
             return {**plan, "moved": moves, "targets": list(config.targets), "stable": stable}
     except ConfigError as error:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from esb.config.model import Config, TargetSpec
+from esb.admin.changes.new_routes import list_new_sources
+from esb.config.model import ComponentSpec, Config, TargetSpec
 from esb.config.tools.hot_reload_rules import targets_to_open
 from esb.engine.bus import Bus
 from esb.engine.delivery.outage import NOT_CONNECTED
@@ -26,12 +27,16 @@ class TargetsUnreachable(EsbError):
 
 async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:
     """Whether the target responds, and its response. None when targets of this kind cannot be probed."""
+    return await _probe(spec, f"target.{spec.name}", services)
+
+
+async def _probe(spec: ComponentSpec, subject: str, services: BusServices) -> tuple[bool | None, str]:
     probe = spec.component.probe
     if probe is None:
         return None, f"not tested: a target of the kind {spec.component.name} has no probe"
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return True, await probe(spec.options, services.context(spec, f"target.{spec.name}"))
+            return True, await probe(spec.options, services.context(spec, subject))
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
         return False, _describe_failure(error)
 
@@ -62,12 +67,20 @@ def _describe_failure(error: BaseException) -> str:
 
 
 async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> None:
-    """Probes every target that is new or changed in a configuration. Raises TargetsUnreachable and ConfigError."""
+    """Probes every target that is new or changed in a configuration, and the sources of new routes. Raises
+    TargetsUnreachable and ConfigError."""
     services = bus.services.for_config(config, registry)
     services.open_auths()
-    fresh = [spec for spec in targets_to_open(bus.config, config) if spec.off is None]
-    answers = await asyncio.gather(*(probe_target(spec, services) for spec in fresh))
-    silent = [f"{spec.name} ({detail})" for spec, (good, detail) in zip(fresh, answers, strict=True) if good is False]
+    fresh: list[tuple[str, str, ComponentSpec]] = [
+        (spec.name, f"target.{spec.name}", spec) for spec in targets_to_open(bus.config, config) if spec.off is None
+    ]
+    fresh += [
+        (f"the source of {route}", f"route.{route}", spec)
+        for route, spec in list_new_sources(bus.config, config)
+        if route not in bus.config.routes
+    ]
+    answers = await asyncio.gather(*(_probe(spec, subject, services) for _, subject, spec in fresh))
+    silent = [f"{name} ({detail})" for (name, *_), (good, detail) in zip(fresh, answers, strict=True) if good is False]
     if silent:
         raise TargetsUnreachable(
             f"not applied, the previous configuration continues; targets that cannot be reached: {', '.join(silent)}"

@@ -136,7 +136,7 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> It
         component = (
             item["subject"].replace("source.", "route.", 1) if item["severity"] == "failing" else item["subject"]
         )
-        if (component, item["severity"]) not in shown:
+        if (component, item["severity"]) not in shown and item["condition"] != "draft":  # the status lists drafts
             notified = f"; notified: {', '.join(item['notified'])}" if item["notified"] else ""
             reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
             line = f"incident {item['name']} since {item['since']}: {item['summary']}{notified}"

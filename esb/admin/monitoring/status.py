@@ -123,6 +123,18 @@ class IncidentJson(TypedDict):
     unsent: list[str]
 
 
+class WaitingDraft(TypedDict):
+    """A draft that waits for one of `approvers`; without any, for an admin. Alerts send its texts, so they have only
+    names."""
+
+    name: Identity[str]
+    title: str
+    approvers: Annotated[list[str], max]
+    routes: Annotated[list[str], max]
+    page: str
+    command: str
+
+
 class NodeStatus(TypedDict):
     name: Identity[str]
     table: str
@@ -138,6 +150,7 @@ class BusStatus(TypedDict):
     hash: str
     problems: list[ProblemJson]
     alerts: list[IncidentJson]
+    drafts: list[WaitingDraft]
     totals_balance: bool
     nodes: list[NodeStatus]
     queues_gone: int
@@ -168,6 +181,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "hash": control.config.hash,
         "problems": await list_problems(control),
         "alerts": [],
+        "drafts": [],
         "totals_balance": await control.query(accounting.totals_balance),
         "nodes": [],
         "queues_gone": 0,
@@ -186,6 +200,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     }
     for part in call_hook(esb_status):
         status.update(cast(BusStatus, await part.fields(control)))
+        status["drafts"] += await part.drafts(control)
     return status
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.status import BusStatus, WaitingDraft
 from esb.admin.serializers import LossJson, ProblemJson
 from esb.engine.bus import Bus
 
@@ -25,6 +25,10 @@ async def _no_problems(control: ControlBus) -> Sequence[ProblemJson]:
 
 
 async def _no_losses(control: ControlBus) -> Sequence[LossJson]:
+    return ()
+
+
+async def _no_drafts(control: ControlBus) -> Sequence[WaitingDraft]:
     return ()
 
 
@@ -47,6 +51,8 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Problems of other members. `/ready` lists them, and the bus stays ready."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_problems
     """Problems with which the bus stays ready."""
+    drafts: Callable[[ControlBus], Awaitable[Sequence[WaitingDraft]]] = _no_drafts
+    """Drafts that wait for an approval. They are no problems."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names
     """Lists for `Summary`, in the place of its empty ones."""
     losses: Callable[[ControlBus], Awaitable[Sequence[LossJson]]] = _no_losses

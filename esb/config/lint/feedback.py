@@ -36,7 +36,7 @@ class _Address(NamedTuple):
 
 def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[TargetSpec], Iterable[str]]) -> None:
     """`called` gives the routes of this bus that a target reaches by HTTP."""
-    readers = _Readers(config)
+    readers = Readers(config, [(name, item) for name, route in config.routes.items() for item in route.sources])
     fed = {name: [*readers.of(target), *called(target)] for name, target in config.targets.items()}
     if not any(fed.values()):
         return
@@ -78,19 +78,18 @@ def _shortest_path(starts: Iterable[str], end: str, following: Mapping[str, Sequ
     return []
 
 
-class _Readers:
-    """The sources of a configuration, by the system that they read."""
+class Readers:
+    """Sources, each with its route, by the system that they read."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, sources: Iterable[tuple[str, ComponentSpec]]) -> None:
         self._config = config
         self._declared: dict[tuple[str, str, str], list[tuple[str, _Address]]] = defaultdict(list)
         self._others: list[tuple[str, ComponentSpec]] = []
-        for name, route in config.routes.items():
-            for source in route.sources:
-                if source.component.locations is None:
-                    self._others.append((name, source))
-                for address in self._addresses(source):
-                    self._declared[address.system].append((name, address))
+        for name, source in sources:
+            if source.component.locations is None:
+                self._others.append((name, source))
+            for address in self._addresses(source):
+                self._declared[address.system].append((name, address))
 
     def of(self, target: TargetSpec) -> Iterator[str]:
         """The routes that can read what this target writes."""

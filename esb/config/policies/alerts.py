@@ -18,7 +18,7 @@ PAGERDUTY_URL: Final = "https://events.pagerduty.com/v2/enqueue"
 CHANNEL_KINDS: Final[tuple[ChannelKind, ...]] = ("webhook", "slack", "pagerduty", "smtp")
 CONDITIONS: Final = (
     "down", "errors", "age", "dead", "parked", "quarantined", "silent", "lag", "volume", "certificate", "disk",
-    "disk_free", "refused_logins", "review", "problems",
+    "disk_free", "refused_logins", "review", "drafts", "problems",
 )  # fmt: skip
 """The keys of an alert that name a condition."""
 
@@ -54,6 +54,7 @@ class AlertSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     disk_free: Size | None = None
     refused_logins: Count | None = None
     review: bool = False
+    drafts: bool = False
     problems: bool = False
     every: Duration = Duration(15)
     for_: DurationOrOff = field(name="for", default=DurationOrOff(60))

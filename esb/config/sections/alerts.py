@@ -10,10 +10,12 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
+from esb.config.person_names import listed_people, without_provider
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
 from esb.config.sections.logins import check_reference
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
+from esb.config.sections.table_uses import find_table_uses
 from esb.config.sections.windows import read_window
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
@@ -21,7 +23,7 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_nam
 MIN_EVERY_S: Final = 0.1
 _NEEDS: Final = {"over": ("errors", "refused_logins"), "minimum": ("errors", "volume"), "window": ("silent", "volume")}
 """Keys of an alert that have an effect only beside one of some conditions."""
-_ROUTE_CONDITIONS: Final = ("quarantined", "silent", "lag", "volume", "refused_logins", "review")
+_ROUTE_CONDITIONS: Final = ("quarantined", "silent", "lag", "volume", "refused_logins", "review", "drafts")
 _KINDS_OF_KEY: Final[Mapping[str, tuple[str, ...]]] = {
     "url": ("pagerduty",),
     "headers": ("webhook",),
@@ -74,6 +76,9 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
         _report(("alert", alert.name), mistakes, diagnostics)
     owners = {config.defaults.owner, *(item.owner for item in config.routes.values())}
     owners |= {item.owner for item in config.targets.values()}
+    approvers = [name for use in find_table_uses(config) for name in use.options.get("approvers", ())]
+    approvers += [name for template in config.templates.values() for name in template.approvers]
+    owners |= {without_provider(name, config) for name in listed_people(config, approvers)}
     for name, channel in config.channels.items():
         _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
         if channel.ca is not None and not (config.folder / channel.ca).is_file():

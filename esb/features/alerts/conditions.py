@@ -62,6 +62,9 @@ class Symptom(Struct, frozen=True):
     title: str
     command: str
     page: str = "/"
+    routes: Sequence[str] = ()
+    """The affected routes, where the subject does not name them."""
+    approvers: Sequence[str] = ()
 
 
 Result = Symptom | Undecided
@@ -85,8 +88,8 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
             elif key not in findings:
                 findings[key] = Finding(
                     alert=alert.name, subject=printable(item.subject), kind=item.kind, title=printable(item.title),
-                    command=item.command, page=item.page,
-                    routes=_affected_routes(item.subject, alert.spec, seen.config, senders),
+                    command=item.command, page=item.page, approvers=tuple(item.approvers),
+                    routes=tuple(item.routes) or _affected_routes(item.subject, alert.spec, seen.config, senders),
                 )  # fmt: skip
     return list(findings.values()), undecided
 
@@ -133,6 +136,7 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
             yield from _check_review(spec, route)
     yield from _check_certificates(spec, seen)
     yield from _check_disk(spec, seen)
+    yield from _check_drafts(spec, status)
     for item in _list_problems(status) if spec.problems else ():
         target_name = _target_of(item.subject)
         routes = _affected_routes(item.subject, spec, seen.config, senders)
@@ -301,6 +305,13 @@ def _check_review(spec: AlertSpec, route: RouteStatus) -> Iterator[Result]:
     if spec.review and route.get("review_overdue"):
         title = f"The review of route {name} was due on {route['review_by']}"
         yield Symptom(f"review.{name}", "review", title, "esb check", f"/ui/routes/{name}")
+
+
+def _check_drafts(spec: AlertSpec, status: BusStatus) -> Iterator[Result]:
+    for item in status.get("drafts", ()) if spec.drafts or spec.problems else ():
+        if any(map(spec.covers_route, item["routes"] or [""])):
+            subject, routes = f"draft.{item['name']}", item["routes"]
+            yield Symptom(subject, "draft", item["title"], item["command"], item["page"], routes, item["approvers"])
 
 
 def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:

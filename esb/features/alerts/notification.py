@@ -13,6 +13,7 @@ from msgspec import Struct, to_builtins
 from esb.admin.api.addresses import page_address
 from esb.admin.serializers import format_time
 from esb.config.model import Config
+from esb.config.person_names import without_provider
 from esb.features.alerts.records import AlertIncident, Event, Finding, Notice, list_other_titles
 from esb.redaction import one_line
 
@@ -56,14 +57,16 @@ class Notification(Struct, frozen=True, kw_only=True):
 
 
 def list_owners(findings: Sequence[Finding], config: Config) -> list[str]:
-    """The owners of the affected routes and of the target. For the whole bus: the default owner, or else all."""
+    """The owners of the affected routes and of the target. For the whole bus: the default owner, or else all.
+    The approvers of a draft come first."""
     owners = [config.routes[name].owner for item in findings for name in item.routes if name in config.routes]
     kind, _, name = findings[0].subject.partition(".")
     if kind == "target" and name in config.targets:
         owners.append(config.targets[name].owner)
     if not any(owners):
         owners = [config.defaults.owner] if config.defaults.owner else [item.owner for item in config.routes.values()]
-    return list(dict.fromkeys(filter(None, owners)))
+    approvers = [without_provider(name, config) for item in findings for name in item.approvers]
+    return list(dict.fromkeys(filter(None, [*approvers, *owners])))
 
 
 def page_link(config: Config, path: str) -> str:

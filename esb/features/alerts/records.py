@@ -22,7 +22,7 @@ _SOURCE = "alert incidents"
 Event = Literal["opened", "escalated", "worsened", "reminder", "resolved", "test"]
 Kind = Literal[
     "down", "problem", "errors", "age", "silent", "lag", "disk", "few", "many", "dead", "parked", "quarantined",
-    "refused_logins", "certificate", "notice", "review",
+    "refused_logins", "certificate", "notice", "review", "draft",
 ]  # fmt: skip
 """The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" belong to
 `problems`."""
@@ -63,6 +63,7 @@ class Finding(Struct, frozen=True, kw_only=True):
     command: str
     page: str = "/"
     routes: tuple[str, ...] = ()
+    approvers: tuple[str, ...] = ()
     since: float = 0.0
     clear_since: float | None = None
 

@@ -10,6 +10,7 @@ from esb.hooks import hook
 
 if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart
 
@@ -37,3 +38,11 @@ def esb_pages() -> PagePart:
     from esb.features.drafts.pages import PAGE_PART
 
     return PAGE_PART
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.drafts.waiting import list_waiting
+
+    return StatusPart(drafts=list_waiting)

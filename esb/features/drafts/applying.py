@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.approvals import BREAK_GLASS, check_approved
 from esb.admin.changes.config_versions import apply_plan
+from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Post
@@ -26,7 +27,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.draft import Draft, actor_of, finish_draft, is_admin, read_draft, save_draft
-from esb.features.drafts.new_files import remove_files, replace_text, select_missing, write_with_files
+from esb.features.drafts.new_files import make_folders, remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
 
@@ -58,6 +59,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
     await check_approved(bus, plan, action)
     await build_config(bus, config, bus.registry, moved, is_from_files=True)
+    await asyncio.to_thread(make_folders, list_folders_to_make(bus.config, config))
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))

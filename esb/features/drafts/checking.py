@@ -31,6 +31,7 @@ from esb.features.drafts.text.template_form import write_form_route
 from esb.plugin.registry import is_unchanged
 
 _CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")
+_TEMPLATE_PLACE: Final = re.compile(r" \((?:goes into|used in) [^()\n]{1,1000}:\d+\)")
 _FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
 """As in `tokenize = ["body.iban"]`, whose key looks like that of a secret."""
 
@@ -98,7 +99,7 @@ async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
     def hide(text: str) -> str:
         for item in hidden:
             text = item.hide_in(text)
-        return mask.text(text)
+        return mask.text(_without_places(text, bus.config.folder) if draft.template else text)
 
     shown = [
         replace(
@@ -110,6 +111,11 @@ async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
         for item in problems
     ]
     return CheckedDraft(disk.get(draft.file, ""), config, shown)
+
+
+def _without_places(text: str, folder: Path) -> str:
+    """The person of a form knows neither the files of the server nor their lines."""
+    return _TEMPLATE_PLACE.sub("", text).replace(f"{folder.absolute()}{os.sep}", "")
 
 
 def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:

@@ -14,7 +14,7 @@ from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden, chec
 from esb.admin.request_types import OnBehalf
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
-from esb.errors import ConfigError
+from esb.errors import ConfigError, Problem
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
 from esb.features.drafts.draft import (
     Draft,
@@ -28,6 +28,7 @@ from esb.features.drafts.draft import (
     save_draft,
 )
 from esb.features.drafts.requests import FormRequest, OpenRequest, RevisionRequest, SaveRequest
+from esb.features.drafts.text.template_form import ROUTE_FIELD, choose_stand_in, find_field
 from esb.features.drafts.viewing import DraftSummary, summarize
 
 MAX_TEXT_CHARS: Final = 1_000_000
@@ -128,18 +129,30 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
         reason=request.get("reason", ""),
         rejection="",
     )
-    checked = await check_draft(bus, draft)
-    if checked.config is None:
-        # The person sees fields, not lines.
-        raise ConfigError(
-            [
-                replace(item, file=None, line=None, column=None, place=item.place.rpartition(".")[2])
-                for item in checked.problems
-            ]
-        )
+    if problems := await _check_form(bus, draft):
+        raise ConfigError(problems)
     draft = await save_draft(control, draft)
     await _record(control, "submit", draft, request)
     return summarize(control, draft, request)
+
+
+async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
+    """The problems at their fields. One wrong field hides the faults that later checks find, so the form is checked
+    again with stand-ins for the wrong fields."""
+    spec, found = bus.config.templates[draft.template], list[Problem]()
+    while (checked := await check_draft(bus, draft)).config is None:
+        problems = [
+            replace(item, file=None, line=None, column=None, place=find_field(spec, item.place))
+            for item in checked.problems
+        ]
+        wrong = ({item.place for item in problems} & {*spec.params, ROUTE_FIELD}) - {item.place for item in found}
+        found += [item for item in problems if item.place in wrong] if found else problems
+        if not wrong:
+            break
+        fields = {name: choose_stand_in(spec.params[name], bus.config) for name in wrong - {ROUTE_FIELD}}
+        route = f"route-{draft.id}" if ROUTE_FIELD in wrong else draft.route
+        draft = replace(draft, route=route, fields=draft.fields | fields)
+    return found
 
 
 async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:

@@ -6,7 +6,7 @@ from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_types import OnBehalf
-from esb.features.drafts import applying, editing, requests, viewing
+from esb.features.drafts import applying, editing, own_routes, requests, viewing
 
 DRAFT_ENDPOINTS: Final = (
     Endpoint(
@@ -15,6 +15,15 @@ DRAFT_ENDPOINTS: Final = (
         role="editor",
         about="The drafts of the configuration, and the files and forms that the caller may use",
         handler=viewing.list_drafts,
+        request=OnBehalf,
+        ask="first",
+    ),
+    Endpoint(
+        method="GET",
+        path="/drafts/routes",
+        role="editor",
+        about="The routes that the caller has asked for or approved, and whether they run",
+        handler=own_routes.list_own_routes,
         request=OnBehalf,
         ask="first",
     ),

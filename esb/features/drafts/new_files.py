@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import codecs
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -59,6 +59,15 @@ def _create(path: Path, content: bytes) -> None:
         write_whole(path, content)
     except OSError as error:
         raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error
+
+
+def make_folders(folders: Iterable[Path]) -> None:
+    """Raises DraftOutdated."""
+    for folder in folders:
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise DraftOutdated(f"the folder {folder.name} cannot be made: {error.strerror}") from error
 
 
 def remove_files(folder: Path, files: Mapping[str, bytes]) -> None:

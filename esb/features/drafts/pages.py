@@ -12,6 +12,8 @@ from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.request_parsing import NotFound
 from esb.features.cluster.endpoints import NodeList
 from esb.features.drafts.applying import AppliedDraft
+from esb.features.drafts.own_routes import OwnRoutes
+from esb.features.drafts.text.template_form import ROUTE_FIELD
 from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, DraftSummary
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
@@ -30,7 +32,8 @@ async def _read_seen(visit: Visit) -> dict[str, Any]:
 
 
 async def list_drafts(visit: Visit) -> web.Response:
-    return visit.render("drafts/list.html", **await visit.get(DraftList, "/drafts"))
+    own = await visit.get(OwnRoutes, "/drafts/routes")
+    return visit.render("drafts/list.html", **await visit.get(DraftList, "/drafts"), own_routes=own["routes"])
 
 
 async def open_file(visit: Visit) -> web.Response:
@@ -98,6 +101,7 @@ async def _render_form(
 ) -> web.Response:
     for form in (await visit.get(DraftList, "/drafts"))["templates"]:
         if form["name"] == visit.request.match_info["name"]:
+            values["route_error"] = errors.get(ROUTE_FIELD)
             return visit.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
     raise NotFound("there is no such form for you")
 
@@ -116,8 +120,8 @@ async def submit_form(visit: Visit) -> web.Response:
         if error.status == 403:
             raise
         lines = [line.partition(" ") for line in (error.detail or str(error)).splitlines()]
-        errors = {name: text.partition(" ")[2] for name, _, text in lines if name in fields}
-        rest = " ".join("".join(line) for line in lines if line[0] not in fields)
+        errors = {name: text.partition(" ")[2] for name, _, text in lines if name in (*fields, ROUTE_FIELD)}
+        rest = " ".join("".join(line) for line in lines if line[0] not in errors)
         notice = Notice("failing", f"Not sent. {rest or 'Correct the marked fields.'}")
         return await _render_form(visit, typed, errors, http_status=error.status, notice=notice)
     return visit.redirect(url(HOME, draft["draft"]), Notice("ok", "Sent. The route starts when it is approved."))

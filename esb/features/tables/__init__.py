@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from esb.admin.control_bus import ControlBus
     from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status import WaitingDraft
+    from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart
     from esb.engine.bus import Bus
     from esb.engine.reload import ChangeSteps
@@ -64,6 +67,21 @@ def esb_pages() -> PagePart:
         held_notice=pages.show_missing_of_message,
         route_facts=pages.link_tables_of_route,
     )
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+
+    return StatusPart(drafts=_list_waiting)
+
+
+async def _list_waiting(control: ControlBus) -> Sequence[WaitingDraft]:
+    if control.bus is None:
+        return ()
+    from esb.features.tables.waiting import list_waiting
+
+    return await list_waiting(control)
 
 
 @hook

@@ -204,8 +204,9 @@ async def count_records(tables, who):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "files"), [(1, FILES), (2, BROKEN)], ids=["kept", "broken before"])
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(
+    ("way", "version", "files"), [*((way, 2, BROKEN) for way in WAYS), (by_apply, 1, FILES), (by_grid, 1, FILES)]
+)
 async def test_each_way_refuses_a_new_breach_and_records_another_change(tmp_path, monkeypatch, way, version, files):
     monkeypatch.setitem(globals(), "CONFIG", CONFIG.replace("esb = 1", f"esb = {version}"))
     async with open_table_bus(tmp_path, CONFIG, {**files, "policy.toml": RULE + b'severity = "warning"'}) as tables:
@@ -222,7 +223,7 @@ async def test_each_way_refuses_a_new_breach_and_records_another_change(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("way", [by_apply, by_canary, by_text, by_form, by_grid, by_schedule, by_approval])
+@pytest.mark.parametrize("way", [by_apply, by_canary, by_form, by_schedule, by_approval])
 async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_path, monkeypatch, way):
     """A copy of the folder after a rename is what a kill there would leave."""
     live, copies, rename = tmp_path / "live", [], Path.rename

@@ -6,15 +6,18 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from esb.config.model import Config, TemplateParameter
+from esb.config.model import Config, TemplateParameter, TemplateSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.templates import format_template_route
+from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.outline import read_outline
 from esb.plugin.option_types import Expression
 from esb.plugin.registry import Registry
 
 MAX_FIELD_CHARS: Final = 2000
+ROUTE_FIELD: Final = "route-name"
+"""The place of a problem with the name of the route. No parameter has a hyphen."""
 _NUMBER: Final = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,15})?")
 _NO_VALUE: Final = re.compile(r"[{}]|^(secret|env|file|credential):|(^|/)\.\.(/|$)")
 _STRINGS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""")
@@ -34,7 +37,10 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
         except ValueError as error:
             problems.append(Problem("C951", str(error), place=name))
     if route in config.routes:
-        problems.append(Problem("C951", f'a route "{route}" exists already', "choose another name"))
+        problems.append(Problem("C951", f'a route "{route}" exists already', "choose another name", place=ROUTE_FIELD))
+    elif not NAME_PATTERN.fullmatch(route):
+        message = "write at most 48 lower-case letters, digits and hyphens, and begin with a letter or digit"
+        problems.append(Problem("C951", message, place=ROUTE_FIELD))
     for name in () if problems else values:
         if spec.params[name].type in ("text", "list"):
             probe = [_PROBE] if spec.params[name].type == "list" else _PROBE
@@ -44,6 +50,21 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
     if problems:
         raise ConfigError(problems)
     return format_template_route(route, template, spec, values)
+
+
+def find_field(spec: TemplateSpec, place: str) -> str:
+    """The field that a problem at this place is about: the given value, or the only field in a text of the template."""
+    for path, value in leaves(spec.route):
+        if place.startswith("template.") and place.endswith(".".join(map(str, ("", "route", *path)))):
+            names = [name for name in spec.params if f"${{{name}}}" in str(value)]
+            return names[0] if len(names) == 1 else ""
+    return place.rpartition(".")[2]
+
+
+def choose_stand_in(parameter: TemplateParameter, config: Config) -> str:
+    """A text that most templates accept for a field; "" where it has a default."""
+    texts = {"boolean": "true", "duration": "1m", "size": "1MB", "target": next(iter(config.targets), "")}
+    return texts.get(parameter.type, "1") if parameter.default is None else ""
 
 
 def _parse_field(text: str, parameter: TemplateParameter, config: Config) -> Any:

@@ -1,0 +1,160 @@
+"""The notes of a plan on new sources: where they read, and why they would be down at once. It connects to nothing."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+from errno import EADDRINUSE
+from pathlib import Path
+from typing import Final, TypedDict
+
+from esb.clock import SystemClock
+from esb.config.lint.feedback import Readers
+from esb.config.lint.remotes import remotes_of
+from esb.config.model import ComponentSpec, Config, SourceSpec
+from esb.config.sections.config_files import relative_name
+from esb.config.sections.expressions import build_environment
+from esb.config.tools.describe import describe_value
+from esb.config.tools.graph import list_targets
+from esb.engine.routing.component_services import BusServices
+from esb.message.masking import Mask
+from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
+from esb.plugin.registry import Registry
+from esb.plugin.remote import Remote
+from esb.redaction import mask_login, one_line
+
+_LOOPBACK: Final = {"localhost": "127.0.0.1", "127.0.0.1": "127.0.0.1", "::1": "::1"}
+_MAX_NOTE_CHARS: Final = 300
+
+
+class RouteNote(TypedDict):
+    route: str
+    text: str
+    is_serious: bool
+
+
+def list_new_sources(before: Config, after: Config) -> list[tuple[str, SourceSpec]]:
+    """The sources that a change switches on, or points at another place, each with its route."""
+    old = {(route, _identify(source)) for route, source in _list_running(before)}
+    return [(route, source) for route, source in _list_running(after) if (route, _identify(source)) not in old]
+
+
+def _list_running(config: Config) -> list[tuple[str, SourceSpec]]:
+    return [(name, source) for name, route in config.routes.items() if route.off is None for source in route.sources]
+
+
+def _identify(source: SourceSpec) -> tuple[str, str, str]:
+    return source.component.name, str(source.main_value), str(source.option("listener"))
+
+
+def _list_folders(config: Config, spec: ComponentSpec) -> set[Path]:
+    """The folders of this machine in which a component reads or writes files."""
+    locations = spec.component.locations(spec.options) if spec.component.locations else ()
+    names = (item.name for item in locations if not item.server and item.separator == "/")
+    base = (spec.folder or config.folder).absolute()
+    return {Path(os.path.normpath(base / name.rpartition("/")[0].removesuffix("/**"))) for name in names}
+
+
+def list_folders_to_make(before: Config, after: Config) -> list[Path]:
+    """The missing folders of new routes inside the configuration's folder. Any other one may be a share that is not
+    mounted, and a folder that has gone must stay a problem."""
+    known = {folder for _, source in _list_running(before) for folder in _list_folders(before, source)}
+    return sorted(
+        folder
+        for route, source in list_new_sources(before, after)
+        for folder in _list_folders(after, source) - known
+        if route not in before.routes
+        and not os.path.lexists(folder)
+        and folder.resolve().is_relative_to(after.folder.resolve())
+    )
+
+
+async def describe_new_routes(before: Config, after: Config, registry: Registry, *, is_draft: bool) -> list[RouteNote]:
+    """The notes of a plan. The apply of a draft makes folders."""
+    sources, mask = list_new_sources(before, after), Mask(after.hidden_fields)
+    if not sources:
+        return []
+    made = list_folders_to_make(before, after) if is_draft else []
+    found: list[tuple[str, str, bool]] = []
+    for route, source in sources:
+        found.append((route, f"reads from {source.component.name}: {describe_value(source.main_value)}", False))
+        found += [(route, *note) for note in _check_folders(after, source, made)]
+        found += [(route, text, True) for text in _check_ports(before, after, source)]
+    found += [(route, text, True) for route, text in _check_overlaps(after, sources)]
+    async with BusServices(after, registry, SystemClock()) as services:
+        services.environment = build_environment(after, registry)
+        for route, spec in (*sources, *_list_new_targets(before, after)):
+            remotes = [item for item in remotes_of(spec, services.context) if item.host]
+            found += [(route, *_check_remote(after, item)) for item in remotes]
+    return [
+        {"route": route, "text": one_line(mask_login(mask.text(text)), _MAX_NOTE_CHARS), "is_serious": is_serious}
+        for route, text, is_serious in dict.fromkeys(found)
+    ]
+
+
+def _list_new_targets(before: Config, after: Config) -> Iterator[tuple[str, ComponentSpec]]:
+    """The new targets of new routes."""
+    for name, route in after.routes.items():
+        if name not in before.routes and route.off is None:
+            used = list_targets([to.name for to in route.recipients], after)
+            yield from ((name, after.targets[target]) for target in used if target not in before.targets)
+
+
+def _check_folders(config: Config, source: SourceSpec, made: list[Path]) -> Iterator[tuple[str, bool]]:
+    for folder in _list_folders(config, source):
+        name = relative_name(folder, config.folder) if folder.is_relative_to(config.folder.absolute()) else str(folder)
+        if folder in made:
+            yield f"gets the new folder {name}", False
+        elif not os.access(folder, os.R_OK | os.X_OK):
+            yield f"will be down: the folder {name} is missing or not readable", True
+
+
+def _check_overlaps(config: Config, sources: list[tuple[str, SourceSpec]]) -> Iterator[tuple[str, str]]:
+    readers = Readers(config, sources)
+    routes_of_folder = [(folder, route) for route, source in sources for folder in _list_folders(config, source)]
+    for name, target in config.targets.items():
+        written = _list_folders(config, target)
+        for route in (*readers.of(target), *(route for folder, route in routes_of_folder if folder in written)):
+            yield route, f"reads where the target {name} writes, and may take messages that are meant for others"
+
+
+def _list_ports(config: Config, source: SourceSpec) -> list[str]:
+    """The addresses on which a source listens."""
+    names = source.component.exclusive_names(source.options) if source.component.exclusive_names else ()
+    addresses = [name.removeprefix(PORT_PREFIX) for name in names if name.startswith(PORT_PREFIX)]
+    listeners = [source.option("listener"), *(item.removeprefix(LISTENER_PREFIX) for item in addresses)]
+    own = [item for item in addresses if not item.startswith(LISTENER_PREFIX)]
+    return own + [config.listeners[name].bind for name in listeners if name in config.listeners]
+
+
+def _own_ports(config: Config) -> set[str]:
+    addresses = (address for _, source in _list_running(config) for address in _list_ports(config, source))
+    return {address.rpartition(":")[2] for address in addresses}
+
+
+def _check_ports(before: Config, after: Config, source: SourceSpec) -> Iterator[str]:
+    for address in _list_ports(after, source):
+        host, _, port = address.rpartition(":")
+        if port.isdecimal() and port not in _own_ports(before) and (error := _try_bind(host.strip("[]"), int(port))):
+            cause = "another program has taken that port" if error.errno == EADDRINUSE else error.strerror
+            yield f"will be down: it cannot listen on {address}: {cause}"
+
+
+def _check_remote(config: Config, remote: Remote) -> tuple[str, bool]:
+    """A port of this machine that is free has no server."""
+    is_local = remote.host in _LOOPBACK and remote.port and str(remote.port) not in _own_ports(config)
+    if is_local and _try_bind(_LOOPBACK[remote.host], remote.port) is None:
+        return f"connects to {remote}, where no program listens", True
+    return f"connects to {remote}; the plan does not test whether it responds", False
+
+
+def _try_bind(host: str, port: int) -> OSError | None:
+    """The error with which a server could not get this address."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as error:
+        return error
+    return None

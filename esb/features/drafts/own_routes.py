@@ -1,0 +1,70 @@
+"""The state of the routes that a person has asked for or approved. That person may have no right to the status."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypedDict, cast
+
+import msgspec
+
+from esb.admin.api.members import Members
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.monitoring.incidents import list_incidents
+from esb.admin.monitoring.status import BusStatus
+from esb.admin.request_types import OnBehalf
+from esb.admin.serializers import format_time, to_plain
+from esb.config.model import Config
+from esb.errors import Busy
+from esb.features.drafts import queries
+from esb.features.drafts.draft import ApprovedRoute, actor_of
+
+RouteState = Literal["running", "failing", "paused", "off", "removed"]
+_OF_ALL: Final = ("bus", "store")
+
+
+class OwnRoute(TypedDict):
+    """`problems` are titles only: a reason may have a path of the server, or a part of a message."""
+
+    name: str
+    state: RouteState
+    problems: list[str]
+    accepted: int
+    owner: str
+    author: str
+    approver: str
+    at: str
+
+
+class OwnRoutes(TypedDict):
+    routes: list[OwnRoute]
+
+
+async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
+    """The newest first. Raises Busy."""
+    rows = await control.query(queries.read_drafts, "route")
+    routes = [msgspec.json.decode(row.about, type=ApprovedRoute) for row in reversed(rows)]
+    if not (own := [item for item in routes if actor_of(request) in (item.author, item.approver)]):
+        return {"routes": []}
+    _, response = await Members(control).ask_all(find_endpoint("GET", "/status"), {})
+    if "title" in response:
+        raise Busy(response["title"])
+    status = cast(BusStatus, {**response, "absent": to_plain(response.get("absent"))})
+    return {"routes": [_describe(item, status, control.config) for item in own]}
+
+
+def _describe(route: ApprovedRoute, status: BusStatus, config: Config) -> OwnRoute:
+    described: OwnRoute = {
+        "name": route.name, "state": "removed", "problems": [], "accepted": 0, "owner": "", "author": route.author,
+        "approver": route.approver, "at": format_time(route.at),
+    }  # fmt: skip
+    figures = next((item for item in status["routes"] if item["name"] == route.name), None)
+    if figures is None or route.name not in config.routes:
+        return described
+    incidents = [item for item in list_incidents(status) if item.concerns(figures) or item.component in _OF_ALL]
+    severities = {item.severity for item in incidents}
+    state: RouteState = "failing" if "failing" in severities else "paused" if "paused" in severities else "running"
+    return {
+        **described, "state": state if config.routes[route.name].off is None else "off",
+        "problems": list(dict.fromkeys(item.title for item in incidents)), "accepted": figures["accepted"],
+        "owner": figures["owner"],
+    }  # fmt: skip

@@ -1,0 +1,28 @@
+"""The drafts of tables that wait for an approval, for the status and so for alerts."""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.status import WaitingDraft
+from esb.config.person_names import is_among
+from esb.features.drafts.waiting import describe_wait
+from esb.features.tables.catalog import read_catalog
+from esb.features.tables.draft import Draft, read_drafts
+from esb.features.tables.table import Table
+
+
+async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
+    drafts = [draft for draft in await read_drafts(control) if draft.state == "submitted"]
+    tables = await read_catalog(control) if drafts else {}
+    return [_describe(draft, tables[draft.table]) for draft in drafts if draft.table in tables]
+
+
+def _describe(draft: Draft, table: Table) -> WaitingDraft:
+    approvers = [name for name in table.approvers if not is_among(name, draft.authors)]
+    return {
+        "name": draft.id, "title": describe_wait(f"A change of {table.name}", draft.authors, approvers),
+        "approvers": approvers, "routes": list(table.routes), "command": f"esb tables review {draft.id}",
+        "page": f"/ui/tables/{quote(table.name, safe='')}/review?draft={draft.id}",
+    }  # fmt: skip
