@@ -293,7 +293,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     ),
     "forget without a terminal": Difference(
         "Defaults",
-        "`esb nodes forget` without a terminal and without `--yes`, of a node that held messages",
+        "`esb nodes forget NODE` without a terminal and without `--yes`, if the node held messages",
         "the node is removed, with a warning",
         "refused",
     ),

@@ -27,6 +27,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
+from esb.features.cluster.nodes.store_mark import StoreSuperseded
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
 from esb.features.cluster.store.losses import save_losses
@@ -217,7 +218,8 @@ class Membership:
 
     async def _on_closing(self) -> None:
         self._save()
-        await self._send_news(self._make_news(stopped=True))
+        if not isinstance(self._store.refusal, StoreSuperseded):  # else the node goes on in another process
+            await self._send_news(self._make_news(stopped=True))
 
     def _save(self) -> asyncio.Future[None]:
         self._saved_at = asyncio.get_running_loop().time()

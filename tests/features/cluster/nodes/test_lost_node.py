@@ -10,6 +10,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
+from support.encryption import encrypting
 from support.fault_proxy import Proxy
 from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
@@ -212,12 +213,14 @@ async def test_messages_of_a_forgotten_node_can_be_sent_again_r27(
             await has(one, "delivery", 10)
 
 
-async def test_keys_that_a_restored_node_lacks_are_free_and_its_earlier_keys_are_not_r29(
+async def test_only_the_keys_that_a_restored_node_lacks_are_free_also_with_encryption_r29(
     broker: Rabbit, tmp_path: Path
 ) -> None:
     group, doubles = f"g{uuid4().hex[:8]}", {"erp": Double("erp"), "bank": Double("bank")}
-    async with controlled(tmp_path, broker.url, ONCE, group, "a", doubles) as one:
-        async with controlled(tmp_path, broker.url, ONCE, group, "b", doubles) as two:
+    encrypting(ONCE, tmp_path / "b")
+    text = encrypting(ONCE, tmp_path / "a")
+    async with controlled(tmp_path, broker.url, text, group, "a", doubles) as one:
+        async with controlled(tmp_path, broker.url, text, group, "b", doubles) as two:
             await until(lambda: members(one) and members(two))
             await two.send('{"id": 50}')
             await has(two, "delivery WHERE state = 'delivered'", 2)
@@ -227,7 +230,7 @@ async def test_keys_that_a_restored_node_lacks_are_free_and_its_earlier_keys_are
             await has(two, "delivery WHERE state = 'delivered'", 8)
         shutil.rmtree(tmp_path / "b" / "var")
         assert (await two.type("restore", str(tmp_path / "monday"))).exit_code == 0
-        async with controlled(tmp_path, broker.url, ONCE, group, "b", doubles) as two:
+        async with controlled(tmp_path, broker.url, text, group, "b", doubles) as two:
             assert two.bus.services.healths["restore"].state == "degraded", "it starts paused, and does not end"
             await two.type("resume", "bus")
             await until(lambda: any(item.scope == "restore" for item in one.bus.cluster.membership.member_list.notices))
