@@ -226,6 +226,9 @@ class CallAttempt:
         self._ticket = ticket
         self._issued = issued
 
+    def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], list[str]]:
+        return self._ticket.query, self._ticket.fields, self._ticket.hidden_values()
+
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
         tickets = self._login.tickets
         tickets.store_cookies(self._ticket, headers)

@@ -46,13 +46,15 @@ DeliveryError."""
 
 
 class Ticket(Struct, eq=False):
-    """The result of one login call. `fetched` are the values of the response that `headers` contain. The server may
-    replace `cookies` in any later response."""
+    """The result of one login call. `fetched` are the values of the response that `headers`, `query` and
+    `fields` contain. The server may replace `cookies` in any later response."""
 
     headers: Mapping[str, str]
     cookies: dict[str, str]
     fetched: frozenset[str]
     renew_at: float
+    query: Mapping[str, str] = {}
+    fields: Mapping[str, str] = {}
 
     def all_headers(self) -> dict[str, str]:
         """`send` replaces the cookies, if it has a header Cookie."""
@@ -151,15 +153,19 @@ class Tickets:
                 raise ValueError("`ok` is false")
         except ExpressionError:
             raise ValueError("`ok` cannot be decided") from None
-        headers = {name: self._fill_header(name, text, scope, texts) for name, text in call.send.items()}
+        headers, query, fields = (
+            {name: self._fill(name, text, scope, texts) for name, text in templates.items()}
+            for templates in (call.send, call.query, call.fields)
+        )
+        sent = [*headers.values(), *query.values(), *fields.values()]
         cookies = dict(scope["cookie"]) if call.cookies else {}
-        if not headers and not cookies:
+        if not sent and not cookies:
             raise ValueError("it sets no cookie, and the login has no `send`")
         values = (str(value) for _, value in leaves([scope["body"], dict(scope["header"]), scope["cookie"]]))
-        fetched = frozenset(value for value in values if any(value in header for header in headers.values()))
-        return Ticket(headers, cookies, fetched | texts.values, self._renew_at(scope, requested_at))
+        fetched = frozenset(value for value in values if any(value in text for text in sent))
+        return Ticket(headers, cookies, fetched | texts.values, self._renew_at(scope, requested_at), query, fields)
 
-    def _fill_header(self, name: str, template: str, scope: Mapping[str, Any], texts: SecretTexts) -> str:
+    def _fill(self, name: str, template: str, scope: Mapping[str, Any], texts: SecretTexts) -> str:
         """Secrets are put into the template's own text only: a response cannot name one."""
         escaped = SECRET_REFERENCE.sub(lambda found: "{" + found[0] + "}" if found[1] else found[0], template)
         parts = []

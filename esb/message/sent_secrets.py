@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
 from urllib.parse import quote
 
 from esb.message.masking.encodings import spellings_of
 from esb.redaction import HIDDEN, MIN_SECRET_CHARS
+
+_WORD_OR_NUMBER: Final = re.compile(r"[^\W\d_]{1,19}|[-+.,0-9]{1,19}")
+_BEFORE_AN_ECHO: Final = re.compile(
+    rb"""(?:[?&;][\w.%-]{1,40}=|(?:key|token|secret|pass|passwd|password|pwd|pin|authorization|session|sid)"""
+    rb"""["']?\s{0,4}[:=>]\s{0,4}["']?(?:[a-z]{1,10} )?)\Z""",
+    re.IGNORECASE,
+)
+"""A parameter of a URL, or the name of a field for a login."""
+_BEFORE_A_NUMBER: Final = re.compile(rb'":\s{0,4}\Z')
+_CONTEXT_BYTES: Final = 48
 
 
 def spell_in_url(value: str) -> str:
@@ -42,9 +54,27 @@ class SentSecrets:
             text = text.replace(spelling, HIDDEN)
         return text
 
-    def hide_in_content(self, content: bytes) -> bytes:
-        """Content that goes on, with `***` for each secret. A short secret stays: any value could be equal to it."""
+    def hide_in_content(self, content: bytes, *, is_data: bool = False) -> bytes:
+        """Content that goes on, with `***` for each secret. A short secret stays: any value could be equal to it. With
+        `is_data`, a word or a number is replaced only in a URL, and in a field that is named like a login."""
         for spelling in self.spellings:
-            if len(spelling) >= MIN_SECRET_CHARS:
-                content = content.replace(spelling.encode("utf-8", "replace"), HIDDEN.encode())
+            raw = spelling.encode("utf-8", "replace")
+            if len(spelling) < MIN_SECRET_CHARS or raw not in content:
+                continue
+            if is_data and self.could_be_data(spelling):
+                content = re.sub(re.escape(raw) + rb"(?![\w.])", self._hide_echo, content)
+            else:
+                content = content.replace(raw, HIDDEN.encode())
         return content
+
+    @staticmethod
+    def could_be_data(value: str) -> bool:
+        """Whether a secret is short, or a plain word or number."""
+        return len(value) < MIN_SECRET_CHARS or _WORD_OR_NUMBER.fullmatch(value) is not None
+
+    def _hide_echo(self, found: re.Match[bytes]) -> bytes:
+        before = found.string[max(found.start() - _CONTEXT_BYTES, 0) : found.start()]
+        is_segment = before.endswith(b"/") and found[0].decode() in self.in_url.values()
+        if not is_segment and not _BEFORE_AN_ECHO.search(before):
+            return found[0]
+        return f'"{HIDDEN}"'.encode() if _BEFORE_A_NUMBER.search(before) else HIDDEN.encode()

@@ -63,6 +63,7 @@ class EnrichOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     first: int | None = None
     step: int | Literal["items"] | None = None
     end: tuple[int, ...] | None = None
+    repeats: bool = False
     pages: Annotated[int, Meta(ge=1, le=MAX_PAGES)] = 100
 
 
@@ -170,8 +171,7 @@ def _open(
     except OptionError:
         if options.items is None:
             return nullcontext(RequestEnrich(options, key, into, context))
-        name, miss, most = options.source, options.miss, options.pages
-        return nullcontext(PagedEnrich(name, key, into, miss=miss, paging=options, most=most, context=context))
+        return nullcontext(PagedEnrich(options.source, key, into, options, context))
     if options.items is not None:
         raise OptionError("items", f"{options.source} is a lookup, which has no pages", "leave items out")
     return nullcontext(LookupEnrich(lookup, key, into, options.miss))

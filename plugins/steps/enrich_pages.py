@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
-from esb_plugins.steps.page_numbers import join_references, page_numbers
+from esb_plugins.steps.page_numbers import PageNumbers, join_references, page_numbers
 from esb_plugins.steps.paging import (
     NUMBER_HEADER,
     PageRequest,
@@ -40,22 +40,34 @@ from esb import (
 
 MAX_LIST_BYTES: Final = 50_000_000
 """The size of all pages of one message."""
-_MAX_REMEMBERED_PAGES: Final = 10_000
+_MAX_COURSES: Final = 1000
 
 
-class _Turn(Struct, frozen=True):
-    """The meaning of one response: whether it `has_items` that are new, and the address, cursor or number of the
-    `following` page, which is None after the last one."""
+class ListOptions(PagingOptions, Protocol):
+    """The options of the step."""
 
-    has_items: bool
+    @property
+    def miss(self) -> Any: ...
+    @property
+    def pages(self) -> int: ...
+    @property
+    def repeats(self) -> bool: ...
+
+
+class _Course(Struct):
+    """The way through the first `count` responses of a list, of which `pages` have new items. `following` is the
+    address, cursor or number of the next page. `digests` are those of the items of the last response, and `further` is
+    its sign of a further page. `longest` is the largest number of items in a page."""
+
     following: Any
-
-
-class _Course(Struct, frozen=True):
-    """The responses with new items so far, and the `following` page, which is None after the last one."""
-
-    pages: Sequence[Answer]
-    following: Any
+    count: int = 0
+    pages: int = 0
+    size: int = 0
+    longest: int = 0
+    is_over: bool = False
+    digests: Sequence[str] = ()
+    further: str = ""
+    seen: set[int] = set()
 
 
 class _NoList(Exception):
@@ -67,29 +79,22 @@ class PagedEnrich:
 
     timeout = None
 
-    def __init__(
-        self, target: str, key: Text, into: TreePath, *, miss: Any, paging: PagingOptions, most: int, context: Context
-    ) -> None:
+    def __init__(self, target: str, key: Text, into: TreePath, paging: ListOptions, context: Context) -> None:
         self.targets = (target,)
-        self._target, self._key, self._into, self._miss = target, key, into, miss
-        self._paging, self._most = paging, most
+        self._target, self._key, self._into, self._miss = target, key, into, paging.miss
+        self._paging, self._most, self._repeats = paging, paging.pages, paging.repeats
         self._items = compile_option(context, "items", paging.items)
         self._pointer = compile_option(context, "next" if paging.next else "cursor", paging.next or paging.cursor)
         is_counted = paging.page is not None and paging.cursor is None
         self._numbers = page_numbers(paging.page or "", paging.first, paging.step) if is_counted else None
         self._field, self._end = page_field(paging), end_statuses(paging)
         self._codec, self._json = context.codec, context.codec("json")
-        self._turns: dict[tuple[Any, ...], _Turn] = {}  # each request would decode all pages before it again
+        self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
-        position: Any = self._paging.first
-        if answers:
-            try:
-                position = self._follow(message, answers).following
-            except (MessageError, _NoList):
-                return None  # `answered` reports it
-            if position is None:
-                return None
+        position = self._next_position(message, answers) if answers else self._paging.first
+        if answers and position is None:
+            return None
         body = self._key.fill(message)
         if self._field is not None and not isinstance(body, Mapping):
             raise MessageError(f"page is {self._paging.page}, but with gives no object", code="M541", place="enrich")
@@ -108,69 +113,93 @@ class PagedEnrich:
         return PageRequest(parameter=paging.page, value=None if position is None else str(position), end=end)
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
+        course = _Course(self._paging.first)
         try:
-            course = self._follow(message, answers)
-            found = [item for page in course.pages for item in self._read(page, is_first=False)[1]]
+            found = self._follow(course, message, answers)
         except _NoList as error:
             found = value_for_missing(self._miss, MissingField(f"{self._target}: {error}", code="M354", place="enrich"))
+        else:
+            if not course.is_over:
+                raise self._cut(f"page {course.count + 1} was not requested")
         return (message.with_fields([(self._into, found)], "enrich"),)
 
-    def _follow(self, message: Message, answers: Mapping[str, Answer]) -> _Course:
-        """Goes through the responses. Raises MessageError when the list cannot become whole, and _NoList."""
-        pages: list[Answer] = []
-        position: Any = self._paging.first
-        before: Answer | None = None
-        seen: set[str] = set()
-        for number in range(1, len(answers) + 1):
-            answer = answers[Question(self._target, message, number=number).called]
-            if before is not None and answer.status in (204, *self._end):
-                return _Course(pages, None)
-            if not answer.found:
-                raise _NoList(answer.missing) if before is None else self._cut(f"page {number}: {answer.missing}")
-            turn = self._turn(answer, before, position)
-            pages += [answer] if turn.has_items else []
-            position, before = turn.following, answer
-            if position is None:
-                break
-            if repr(position) in seen:
-                if not turn.has_items:  # some APIs repeat their last cursor when there is nothing more
-                    return _Course(pages, None)
-                raise self._cut(f"page {number} leads back to an earlier one")
-            seen.add(repr(position))
-        self._check_limits(answers, len(pages), goes_on=position is not None)
-        return _Course(pages, position)
+    def _next_position(self, message: Message, answers: Mapping[str, Answer]) -> Any:
+        """The position of the next page, or None. Goes on from the course of the last call, if that fits."""
+        newest = self._answer(message, answers, len(answers))
+        mark = _mark(message, len(answers) - 1, self._answer(message, answers, max(len(answers) - 1, 1)))
+        course = self._courses.pop(mark, None) or _Course(self._paging.first)
+        try:
+            self._follow(course, message, answers)
+        except (MessageError, _NoList):
+            return None  # `answered` reports it
+        if course.is_over:
+            return None
+        if len(self._courses) >= _MAX_COURSES:
+            self._courses.clear()
+        self._courses[_mark(message, len(answers), newest)] = course
+        return course.following
 
-    def _check_limits(self, answers: Mapping[str, Answer], pages: int, *, goes_on: bool) -> None:
-        """Counted pages end only with a page that has no new items, so that page does not count."""
-        if (pages if self._numbers else len(answers) + goes_on) > self._most:
+    def _answer(self, message: Message, answers: Mapping[str, Answer], number: int) -> Answer:
+        return answers[Question(self._target, message, number=number).called]
+
+    def _follow(self, course: _Course, message: Message, answers: Mapping[str, Answer]) -> list[Any]:
+        """Takes the course through the remaining responses, and returns their items. Raises MessageError when the list
+        cannot become whole, and _NoList."""
+        found: list[Any] = []
+        while course.count < len(answers) and not course.is_over:
+            found += self._advance(course, self._answer(message, answers, course.count + 1))
+        # Counted pages end only with a page that has no new items, so that page does not count.
+        if (course.pages if self._numbers else course.count + (not course.is_over)) > self._most:
             raise self._cut(f"it has more than {self._most} pages; raise pages, then release the message")
-        if sum(len(answer.body) for answer in answers.values()) > MAX_LIST_BYTES:
+        if course.size > MAX_LIST_BYTES:
             raise self._cut(f"its pages have more than {MAX_LIST_BYTES // 10**6} MB")
+        return found
 
-    def _turn(self, answer: Answer, before: Answer | None, position: Any) -> _Turn:
-        key = (repr(position), hash(answer.body), repr(answer.headers), answer.further, before and hash(before.body))
-        if (turn := self._turns.get(key)) is None:
-            if len(self._turns) >= _MAX_REMEMBERED_PAGES:
-                self._turns.clear()
-            turn = self._turns[key] = self._read_turn(answer, before, position)
-        return turn
-
-    def _read_turn(self, answer: Answer, before: Answer | None, position: Any) -> _Turn:
-        scope, items = self._read(answer, is_first=before is None)
+    def _advance(self, course: _Course, answer: Answer) -> Sequence[Any]:
+        """Takes the course through one response, and returns its new items."""
+        is_first, number = not course.count, course.count + 1
+        if not is_first and answer.status in (204, *self._end):
+            if course.further and answer.status != 204 and self._paging.end is None:
+                advice = f"if that is its end, write end = [{answer.status}]"
+                raise self._cut(f"page {number} was announced, and is answered with {answer.status}; {advice}")
+            course.is_over = True
+            return ()
+        if not answer.found:
+            raise _NoList(answer.missing) if is_first else self._cut(f"page {number}: {answer.missing}")
+        scope, items = self._read(answer, is_first=is_first)
         if self._numbers is None:
-            turn = _Turn(bool(items), self._point_further(scope, position))
+            is_new, following = True, self._point_further(scope, course.following)
         else:
-            reported = answer.headers.get(NUMBER_HEADER, "")
-            number = int(reported) if position is None and reported.isdecimal() else position
-            earlier = () if before is None else self._read(before, is_first=False)[1]
-            try:
-                is_new, following = self._numbers.next_page(number, self._digests(items), self._digests(earlier))
-            except Rejected as error:
-                raise self._cut(str(error)) from error
-            turn = _Turn(is_new and bool(items), following)
-        if turn.following is None and items and answer.further:
+            is_new, following = self._count_further(self._numbers, course, answer, items)
+        if following is None and items and answer.further:
             raise self._cut(f"the response has a further page ({answer.further}) that next, cursor or page do not find")
-        return turn
+        is_circle = hash(repr(following)) in course.seen
+        if is_circle and is_new and items:  # some APIs repeat their last cursor when there is nothing more
+            raise self._cut(f"page {number} leads back to an earlier one")
+        course.seen.add(hash(repr(following)))
+        course.count, course.following, course.further = number, following, answer.further
+        course.is_over = following is None or is_circle
+        course.size += len(answer.body)
+        course.pages += is_new and bool(items)
+        return items if is_new else ()
+
+    def _count_further(
+        self, numbers: PageNumbers, course: _Course, answer: Answer, items: Sequence[Any]
+    ) -> tuple[bool, int | None]:
+        """Whether a counted page is new, and the number of the next one. A full page that comes twice may be the last
+        one, but an API also answers so when it ignores the parameter or limits it."""
+        reported, digests = answer.headers.get(NUMBER_HEADER, ""), self._digests(items)
+        number = int(reported) if course.following is None and reported.isdecimal() else course.following
+        try:
+            is_new, following = numbers.next_page(number, digests, course.digests)
+        except Rejected as error:
+            raise self._cut(str(error)) from error
+        is_repeat = following is None and bool(items) and digests == course.digests
+        if is_repeat and len(items) >= course.longest and not (self._repeats or answer.further):
+            advice = f'check page = "{self._paging.page}"; if the API repeats its last page, write repeats = true'
+            raise self._cut(f"page {course.count + 1} equals the one before; {advice}")
+        course.digests, course.longest = digests, max(course.longest, len(items))
+        return is_new, following
 
     def _point_further(self, scope: Mapping[str, Any], position: Any) -> Any:
         """The address or the cursor of the next page, or None."""
@@ -205,3 +234,8 @@ class PagedEnrich:
 
     def _cut(self, reason: str) -> MessageError:
         return MessageError(f"the list of {self._target} is not whole: {reason}", code="M541", place="enrich")
+
+
+def _mark(message: Message, count: int, newest: Answer) -> tuple[Any, ...]:
+    """Identifies the first `count` responses to a message."""
+    return message.uid, count, newest.about, hash(newest.body)

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 from urllib.parse import parse_qs
 
 import pytest
 from click.testing import CliRunner
+from support.api_bus import api_bus
 from support.bus_process import BusProcess, typed
 from support.http_peer import Close, answer, peer
 from support.logins import PASSWORD, SapGateway, opened_target, order, write_login
+from support.soap_server import FOLDER, ORDER
 from support.waiting import until
 
 from esb import ConfigError, DeliveryError, Rejected, Unauthorized, Unavailable
@@ -309,3 +312,34 @@ async def test_a_poll_an_enrich_and_a_target_share_a_session_that_nothing_shows(
     assert code == 0, shown
     assert "***" in shown
     assert not any(part in shown + bus.tail() for part in ("token-2", "pa%26ss"))
+
+
+async def test_a_token_goes_into_the_query_and_the_body_and_is_renewed_there(tmp_path):
+    keys = 'query = { sid = "{body.token}" }\nfields = { "auth.session" = "s-{body.token}" }\ncookies = false'
+    echo = answer(200, '{"next": "/?sid=token%202"}', content_type="application/json")
+    async with peer(token(), answer(401), token("token 2"), echo) as server, erp(tmp_path, server, keys) as target:
+        receipt = await target.deliver(delivery := order(b'{"n": 1.10}'))
+    assert [seen.line.split()[1] for seen in server.seen[1::2]] == ["/orders?sid=token-1", "/orders?sid=token%202"]
+    assert server.seen[3].body == b'{"n":1.10,"auth":{"session":"s-token 2"}}'
+    assert "token" not in repr(receipt) + delivery.exchange.address + repr(delivery.exchange.answer)
+
+
+async def test_a_session_id_goes_into_a_header_block_of_soap(tmp_path):
+    shutil.copytree(FOLDER / "contracts", tmp_path / "contracts")
+    async with peer(token("id<4711>"), answer(400, "id&lt;4711&gt; is wrong")) as server:
+        text = f"""[auth.erp]
+login = "POST {server.url("/login")}"
+fields = {{ "Envelope.Header.Session.Id" = "{{body.token}}" }}
+[target.erp]
+soap = "contracts/orders.wsdl"
+operation = "PlaceOrder"
+url = "{server.url()}"
+auth = "erp"
+blocks = ['<Session xmlns="urn:s"><Id/></Session>']
+[route.r]
+from = {{ http = "POST /in", reply = "from:erp" }}
+to = ["erp"]"""
+        async with api_bus(tmp_path, text) as bus:
+            await bus.post(ORDER)
+            assert b"4711&gt;" not in bus.stored()
+    assert b'<Session xmlns="urn:s"><Id>id&lt;4711&gt;</Id></Session>' in server.seen[1].body

@@ -46,6 +46,8 @@ class LoginCall(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     auth: str | None = None
     ok: str | None = None
     send: dict[str, str] = {}
+    query: dict[str, str] = {}
+    fields: dict[str, str] = {}
     cookies: bool = True
     lifetime: str | None = None
     refused: str | None = None

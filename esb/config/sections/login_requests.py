@@ -25,8 +25,10 @@ REQUEST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "login": LoginCall.__struct_fields__,
     "oauth2": TokenRequest.__struct_fields__,
 }
-MAPPING_KEYS: Final = ("headers", "json", "form", "send", "claims")
-_SENT_KEYS: Final = ("login", "headers", "json", "form", "body", "send", "claims", "audience", "resource", "key_id")
+_FILLED_KEYS: Final = ("send", "query", "fields")
+"""The keys with templates that the response to a login call fills."""
+MAPPING_KEYS: Final = ("headers", "json", "form", *_FILLED_KEYS, "claims")
+_SENT_KEYS: Final = ("login", *MAPPING_KEYS, "body", "audience", "resource", "key_id")
 """The keys in whose texts `secret:NAME` is replaced."""
 _SECRET_FIELD: Final = re.compile(r"(?:password|passwd|pwd|secret|api[-_]?key|token|authorization)$", re.IGNORECASE)
 _CALL: Final = re.compile(r"(GET|HEAD|POST|PUT) +https?://[^/?#@\s]+(?:[/?]\S*)?")
@@ -88,7 +90,10 @@ def _faults_of_call(spec: AuthSpec, call: LoginCall) -> Iterator[Fault]:
         yield "body", "the body has no type", 'add headers = { Content-Type = "text/xml" }'
     if (spec.user is None) != (spec.password is None):
         yield "login", "user and password go together", "they are a Basic login; write fields in json or form"
-    if not call.send and not call.cookies:
+    for path in call.fields:
+        if "" in path.split("."):
+            yield "fields", f'"{path}" is not the path of a field', 'write "login.session"'
+    if not (call.send or call.query or call.fields or call.cookies):
         yield "cookies", "nothing of the response is used", 'add send = { Authorization = "Bearer {body.token}" }'
     if call.lifetime is not None and "{" not in call.lifetime:
         try:
@@ -125,7 +130,8 @@ def _faults_of_headers(**by_key: Mapping[str, str]) -> Iterator[Fault]:
 def _check_expressions(call: LoginCall, place: Place, diagnostics: Diagnostics) -> None:
     environment = Environment(variables=RESPONSE_VARIABLES)
     texts: dict[Place, str | None] = {("ok",): call.ok, ("refused",): call.refused, ("lifetime",): call.lifetime}
-    texts |= {("send", name): SECRET_REFERENCE.sub("", text) for name, text in call.send.items()}
+    for filled in _FILLED_KEYS:
+        texts |= {(filled, name): SECRET_REFERENCE.sub("", text) for name, text in getattr(call, filled).items()}
     for key, text in texts.items():
         try:
             if text is not None:
@@ -149,7 +155,7 @@ def _check_secrets(
                 diagnostics.add(at, "E213", message, suggest_name(name, secrets), offset=found.start())
         fields = parse_qsl(text.partition("?")[2]) if at == (*place, "login") else [(str(at[-1]), text)]
         for name, value in fields:
-            is_literal = not SECRET_REFERENCE.search(value) and not (at[len(place)] == "send" and "{" in value)
+            is_literal = not SECRET_REFERENCE.search(value) and not (at[len(place)] in _FILLED_KEYS and "{" in value)
             if _SECRET_FIELD.search(name) and is_literal and value.lower() not in ("", "fetch"):
                 hint = f'write "secret:NAME" as the value of {name}, and declare NAME under [secrets]'
                 diagnostics.add(at, "E172", f"{message_prefix(place)}the configuration contains a secret", hint)

@@ -16,6 +16,7 @@ from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
 from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.staged.known_sequences import KnownSequences
 from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.request_protocol import WaitingMessage
 from esb.engine.staged.resume import end_at_stage, message_at_stage, read_body, step_index, stored_message
@@ -23,7 +24,7 @@ from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import step_requests
-from esb.engine.staged.store.open_messages import stored_messages
+from esb.engine.staged.store.open_messages import asking_messages
 from esb.engine.staged.store.sequential_requests import SequenceState
 from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, stages_of
 from esb.engine.staged.store.step_requests import RequestState, RequestTurn, StepPlace
@@ -64,6 +65,7 @@ class RequestReply:
         self._loop = StageLoop(context.clock, context.request_wakeup, "messages that ask")
         self._parallel = ParallelRequests(lambda: not self._store.maintenance.is_clock_unconfirmed)
         self._sequential = SequentialRequests()
+        self._known = KnownSequences()
         self._answered_rows: set[int] = set()
         self._failed_rows: set[int] = set()  # the store or a disk could not take their progress
         self._is_resumed = False
@@ -130,8 +132,7 @@ class RequestReply:
         return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
 
     async def _process_rows(self, numbers: Sequence[int]) -> None:
-        rows = await self._store.read(stored_messages, numbers, self._store.bodies.file)
-        await self._process_page([row for row in reversed(rows) if Stage.parse(row.stage).kind == "remote"])
+        await self._process_page(await self._store.read(asking_messages, numbers, self._store.bodies.file))
 
     async def _process_page(self, rows: Sequence[OpenMessage]) -> None:
         """Processes one page. A message that was being processed at a crash is processed alone, so that it cannot
@@ -169,11 +170,15 @@ class RequestReply:
             0.0 if self._store.maintenance.is_clock_unconfirmed else self._context.clock.now()
         )  # at 0 no request is overdue
         places = [position_of(planner, row) for planner, row in found]
-        states = await self._store.read(step_requests.read_request_states, places, now)
+        known = [self._known.get(row.uid, place) for (_, row), place in zip(found, places, strict=True)]
+        states = await self._store.read(step_requests.read_request_states, places, known, now)
         with ExitStack() as tracked:
             for row in rows:
                 tracked.enter_context(self._context.track(row))
             planned = await asyncio.to_thread(self._plan_turns, found, states)
+        for place, state, turn in zip(places, states, planned, strict=False):
+            if turn is not None:
+                self._known.keep(place, state, turn)
         await self._commit([*map(RequestTurn, lost), *(turn for turn in planned if turn is not None)])
         return [row for _, row in found[len(planned) :]]
 

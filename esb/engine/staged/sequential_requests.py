@@ -52,7 +52,8 @@ class SequentialRequests:
                 continue
             progress = Progress(message=row, made=made, deliveries=[delivery], stage=row.stage)
             fingerprints = {request.called: request_fingerprint(request, delivery)}
-            return RequestTurn(progress, new_replies, fingerprints, RequestSequence(name, number=delivery.nr))
+            sequence = RequestSequence(name, number=delivery.nr, is_named=state.is_continued and not new_replies)
+            return RequestTurn(progress, new_replies, fingerprints, sequence)
 
     def replay(
         self, waiting: WaitingMessage, recorded: Mapping[bytes, Answer]

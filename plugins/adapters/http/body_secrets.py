@@ -122,4 +122,21 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
 def without_echo(response: Response, sent: SentSecrets) -> Response:
     """The response with `***` where it repeats a secret of its request, as in the address of a result."""
     headers = {name: sent.hide_in_content(text.encode()).decode() for name, text in response.headers.items()}
-    return replace(response, headers=headers, body=sent.hide_in_content(response.body))
+    return replace(response, headers=headers, body=sent.hide_in_content(response.body, is_data=response.status < 300))
+
+
+class EchoNotice:
+    """Warns once that the data of a component's responses was changed."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._has_warned = False
+
+    def compare(self, received: Response, passed_on: Response) -> Response:
+        """Returns `passed_on`."""
+        if not self._has_warned and received.status < 300 and received.body != passed_on.body:
+            self._has_warned = True
+            self._context.logger("http").warning(
+                "%s: a response repeats a secret of its request, and goes on without it", self._context.name
+            )
+        return passed_on

@@ -3,24 +3,50 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol, runtime_checkable
 
+from esb_plugins.adapters.http.body import MAX_INLINE_BYTES
+from esb_plugins.adapters.http.body_secrets import EchoNotice, without_echo, write_secrets
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import media_type_of, parse_body
+from esb_plugins.steps.page_numbers import with_parameter
+from msgspec import Struct
+from msgspec.structs import replace
 
-from esb import Context, MessageError, Unavailable
+from esb import Context, MessageError, SentSecrets, Unavailable
 
 LOGIN_TIMEOUT_S: Final = 15.0
+_WITH_BODY: Final = ("POST", "PUT", "PATCH")
 
 SendCall = Callable[[str, str, Mapping[str, str], bytes], Awaitable[tuple[int, Mapping[str, str], bytes, Any]]]
 """Takes method, URL, headers and body. Returns the status, the headers, the body and its tree."""
 
 
+class Request(Struct, frozen=True):
+    """A request that may be sent several times. `deadline` is a time of the event loop."""
+
+    method: str
+    url: str
+    headers: Mapping[str, str]
+    body: bytes | AsyncIterator[bytes]
+    size: int | None
+    deadline: float
+    limit: int
+
+    @property
+    def seconds_left(self) -> float:
+        return max(self.deadline - asyncio.get_running_loop().time(), 0.001)
+
+
 class Attempt(Protocol):
     """The login of one request."""
+
+    def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], Sequence[str]]:
+        """The parameters for the query, the fields for the body, and the secret values of the session."""
+        ...
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
         """Takes the cookies of the response. Whether it says that the session has ended, which is then forgotten."""
@@ -59,34 +85,57 @@ class LoginSession:
     def __init__(self, client: Client, login: CallAuth, context: Context) -> None:
         self.login = login
         self._client = client
+        self._thread = context.thread
+        self._echoes = EchoNotice(context)
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
         self._login_timeout_s = min(LOGIN_TIMEOUT_S, context.timeout / 2)
         login.set_call_client(self._send_login_call)
 
-    async def send(
-        self,
-        send: Callable[[Mapping[str, str]], Awaitable[Response]],
-        headers: Mapping[str, str],
-        deadline: float,
-        *,
-        can_repeat: bool,
-    ) -> Response:
-        """Sends a request with these headers. A refused request was not carried out, so it is sent once more with a new
-        session. Raises Unauthorized when the refusal stays."""
-        attempt = self.login.attempt(headers)
-        response = await send(headers)
-        if attempt is None or not self._is_refused(attempt, response):
-            return response
-        if can_repeat:
+    async def send(self, send: Callable[[Request], Awaitable[Response]], request: Request) -> Response:
+        """A refused request was not carried out, so it is sent once more with a new session. Raises Unauthorized when
+        the refusal stays."""
+        attempt = self.login.attempt(request.headers)
+        if attempt is None:
+            return await send(request)
+        if attempt.beside_headers()[1] and not isinstance(request.body, bytes):
+            request = replace(request, body=b"".join([chunk async for chunk in request.body]))
+        response = await self._send_with(attempt, send, request)
+        if not self._is_refused(attempt, response):
+            return self._without_session(attempt, response)
+        if isinstance(request.body, bytes):
             try:
-                async with asyncio.timeout((deadline - asyncio.get_running_loop().time()) / 2):
-                    headers = await attempt.renew(headers)
+                async with asyncio.timeout(request.seconds_left / 2):
+                    headers = await attempt.renew(request.headers)
             except TimeoutError:
                 raise Unavailable("the session has ended, and no time is left for a new one", code="D521") from None
-            response = await send(headers)
+            response = await self._send_with(attempt, send, replace(request, headers=headers))
             if not self._is_refused(attempt, response):
-                return response
+                return self._without_session(attempt, response)
         raise attempt.refusal(response.status, response.body)
+
+    async def _send_with(
+        self, attempt: Attempt, send: Callable[[Request], Awaitable[Response]], request: Request
+    ) -> Response:
+        """Sends the request with `query` and `fields` of the login. Raises Rejected for a body without fields."""
+        query, fields, _ = attempt.beside_headers()
+        for name, value in query.items():
+            request = replace(request, url=with_parameter(request.url, name, value))
+        if fields and request.method in _WITH_BODY and isinstance(request.body, bytes):
+            name = next((name for name in request.headers if name.lower() == "content-type"), "Content-Type")
+            values = {path.removeprefix("body."): value for path, value in fields.items()}
+            write = partial(write_secrets, request.body, request.headers.get(name, "application/json"), values)
+            body, media_type = await self._thread(write) if len(request.body) > MAX_INLINE_BYTES else write()
+            request = replace(request, body=body, headers={**request.headers, name: media_type})
+        return await send(request)
+
+    def _without_session(self, attempt: Attempt, response: Response) -> Response:
+        """A response may repeat the query or the body, as in the address of its next page."""
+        query, fields, values = attempt.beside_headers()
+        sent = SentSecrets()
+        for value in values:
+            if any(value in text for text in (*query.values(), *fields.values())):
+                sent.add(value)
+        return self._echoes.compare(response, without_echo(response, sent)) if sent else response
 
     def _is_refused(self, attempt: Attempt, response: Response) -> bool:
         return attempt.is_refused(response.status, response.headers, partial(self._tree_of, response))

@@ -10,9 +10,7 @@ from weakref import WeakSet
 
 from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
 from esb_plugins.adapters.http.connection import ClientConnection, Response
-from esb_plugins.adapters.http.login_session import LoginSession, open_login_session
-from msgspec import Struct
-from msgspec.structs import replace
+from esb_plugins.adapters.http.login_session import LoginSession, Request, open_login_session
 
 from esb import Context, Unauthorized
 
@@ -27,22 +25,6 @@ class NtlmAuth(Protocol):
     def credentials(self) -> tuple[str, str]:
         """The user and the password. Raises Unauthorized."""
         ...
-
-
-class Request(Struct, frozen=True):
-    """A request that may be sent several times. `deadline` is a time of the event loop."""
-
-    method: str
-    url: str
-    headers: Mapping[str, str]
-    body: bytes | AsyncIterator[bytes]
-    size: int | None
-    deadline: float
-    limit: int
-
-    @property
-    def seconds_left(self) -> float:
-        return max(self.deadline - asyncio.get_running_loop().time(), 0.001)
 
 
 class Session:
@@ -79,10 +61,7 @@ class Session:
         request = Request(method, url, headers, body, size, asyncio.get_running_loop().time() + seconds, limit)
         if self._calls is None:
             return await self._send(request)
-        return await self._calls.send(
-            lambda renewed: self._send(replace(request, headers=renewed)), headers, request.deadline,
-            can_repeat=isinstance(body, bytes),
-        )  # fmt: skip
+        return await self._calls.send(self._send, request)
 
     async def _send(self, request: Request) -> Response:
         url = request.url

@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 from urllib.parse import unquote
 
 from esb_plugins.adapters.http.address import split_url
-from esb_plugins.adapters.http.body_secrets import read_secrets, without_echo, write_secrets
+from esb_plugins.adapters.http.body_secrets import EchoNotice, read_secrets, without_echo, write_secrets
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import is_part, without_part
@@ -21,8 +21,6 @@ from msgspec.structs import replace
 from esb import Context, Rejected, Secret, SentSecrets, Text
 
 _PACKED: Final = re.compile(r"\b(?:br|zstd|compress|gzip|deflate)\b", re.IGNORECASE)
-_SHORT_CHARS: Final = 6
-"""A shorter secret is recognised only as the value of a parameter."""
 
 
 class RequestOptions(Protocol):
@@ -52,6 +50,7 @@ class SourceClient:
         self._own = own
         self._context = context
         self._fields = fields
+        self._echoes = EchoNotice(context)
         self._redirects = Redirects(own, plain, options.hosts) if options.redirects else None
         texts = [(address, "url"), *((text, "header") for text in options.headers.values())]
         self._templates = [(context.template(text), quote) for text, quote in texts if "secret:" in text]
@@ -85,7 +84,9 @@ class SourceClient:
             response = await self._redirects.follow(call, response, [])
             if split_url(response.url)[0] != split_url(url)[0]:
                 response = replace(response, url="")  # the next page would take the login there
-        return self._whole(without_echo(_with_references(response, sent), sent) if sent else response)
+        if sent:
+            response = self._echoes.compare(response, without_echo(_with_references(response, sent, url), sent))
+        return self._whole(response)
 
     async def _login_names(self) -> tuple[str, ...]:
         auth = self._context.auth
@@ -103,14 +104,17 @@ class SourceClient:
         return response
 
 
-def _with_references(response: Response, sent: SentSecrets) -> Response:
-    """The response with the reference in place of each secret of the URL, so that its link to the next page works."""
+def _with_references(response: Response, sent: SentSecrets, url: str) -> Response:
+    """The response with the reference in place of each secret of the URL, so that its link to the next page works. One
+    that could be data counts only behind the same characters as in `url`, such as `key=`."""
     for reference, value in sent.in_url.items():
         one = SentSecrets()
         one.add(unquote(value))
         pattern = "|".join(map(re.escape, one.spellings))
-        if len(value) < _SHORT_CHARS:
-            pattern = rf"""(?<==)(?:{pattern})(?![^&#"'<>\s\\])"""
+        if sent.could_be_data(unquote(value)):
+            places = {*re.findall(rf"([\w-]{{0,40}}=|/[\w-]{{0,40}}?){re.escape(value)}", url)} or {"="}
+            behind = "|".join(f"(?<={re.escape(place)})" for place in places)
+            pattern = rf"""(?:{behind})(?:{pattern})(?![^&#/?"'<>\s\\])"""
         response = replace(
             response,
             url=re.sub(pattern, reference, response.url),

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
-from esb_plugins.adapters.http.body_secrets import read_secrets, without_echo, write_secrets
+from esb_plugins.adapters.http.body_secrets import EchoNotice, read_secrets, without_echo, write_secrets
 from esb_plugins.adapters.http.call_url import (
     ROOT,
     check_chosen_host,
@@ -77,6 +77,7 @@ class HttpCaller:
         self._auth = None if isinstance(context.auth, NtlmAuth) else context.auth
         self._classifier = classifier
         self._has_warned = False
+        self._echoes = EchoNotice(context)
         self._has_host_from_message = not Remote.of_url(split_call(options.http)[1]).host
         self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
         self._limit = int(options.max_reply)
@@ -173,7 +174,7 @@ class HttpCaller:
             cookies = {f"Cookie {number}": value for number, value in enumerate(self._session.cookie_values())}
             exchange.headers, exchange.logins = {**exchange.headers, **cookies}, (*exchange.logins, *cookies)
         if exchange.secrets is not None:
-            response = without_echo(response, exchange.secrets)
+            response = self._echoes.compare(response, without_echo(response, exchange.secrets))
         exchange.response(response.status, response.body)
         if response.is_unconfirmed and response.body and not self._has_warned:
             self._has_warned = True

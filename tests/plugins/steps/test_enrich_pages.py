@@ -14,9 +14,11 @@ from support.message_outcomes import fate
 from support.small_configs import errors
 from support.waiting import until
 
+from esb import Answer
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.dry_run.replan import open_replanner
+from esb.engine.staged.store import sequential_requests
 from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.registry import load_plugins
@@ -319,3 +321,39 @@ async def test_a_next_address_that_repeats_a_secret_is_stored_without_it_and_sen
                 [tuple(row) for table in ("answer", "delivery") for row in db.execute(f"SELECT * FROM {table}")]
             )
         )
+
+
+async def test_the_work_for_a_page_does_not_grow_with_the_pages_before_it(monkeypatch):
+    reads, decode, tree = [], sequential_requests._answer, Answer.tree
+    monkeypatch.setattr(sequential_requests, "_answer", lambda data: reads.append("store") or decode(data))
+    monkeypatch.setattr(Answer, "tree", lambda *given: reads.append("step") or tree(*given))
+
+    def habit(request):
+        return [{"n": at}] if (at := int(request.query["page"])) < 30 else []
+
+    async with asking(habit, enrich('items = "body", page = "page", first = 1')) as (bus, _, _):
+        assert lists(bus) == [[{"n": at} for at in range(1, 30)]]
+    assert reads.count("store") < 2 * 30 and reads.count("step") < 4 * 30
+
+
+def until_page(last):
+    return lambda request: {"data": part(2 * min(int(request.query.get("page", 1)), last) - 2)}
+
+
+@pytest.mark.parametrize(
+    ("last", "more", "rows"), [(1, "", None), (2, "", None), (3, "", 5), (1, ", repeats = true", 2)]
+)
+@pytest.mark.parametrize("first", ["", ", first = 1"])
+async def test_a_repeated_page_ends_the_list_only_if_it_is_short_or_the_step_says_so(last, more, rows, first):
+    async with asking(until_page(last), enrich(NUMBERS + first + more)) as (bus, _, uid):
+        assert lists(bus) == ([] if rows is None else [ROWS[:rows]])
+        assert ("repeats = true" in (await fate(bus, uid))[1]) == (rows is None)
+
+
+@pytest.mark.parametrize(("more", "found"), [("", []), (", end = [422]", [ROWS[:2]])])
+async def test_a_refusal_of_an_announced_page_is_no_end_by_default(more, found):
+    def habit(request):
+        return {"data": ROWS[:2], "has_more": True} if request.query["page"] == "1" else Response({}, 422)
+
+    async with asking(habit, enrich(f"{NUMBERS}, first = 1{more}")) as (bus, _, _):
+        assert lists(bus) == found

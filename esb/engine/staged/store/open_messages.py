@@ -62,6 +62,14 @@ def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[
     return _open_messages(db, db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall(), file)
 
 
+def asking_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
+    """Those of the messages that wait at a step with requests, with the answers of the steps before it, in order."""
+    found = map(_TO_PLAN.read, reversed(db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall()))
+    asking = [row for row in found if Stage.parse(row.stage).kind == "remote"]
+    answers = read_answers(db, [row.id for row in asking], only_earlier=True)
+    return [_open_message(row, answers.get(row.id, {}), file) for row in asking]
+
+
 def messages_with_answers(
     db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile], parts: int = 200
 ) -> list[OpenMessage]:

@@ -18,7 +18,7 @@ _answer = msgspec.msgpack.Decoder(Answer).decode
 _TRIED = """SELECT 1 FROM attempt WHERE delivery = ? AND class NOT IN ('permanent', 'throttled', 'auth')
 AND code NOT IN ('D411', 'D412', 'D413', 'D414', 'D415', 'D481', 'D487') LIMIT 1"""
 _COURSE = "UPDATE answer SET kept = ? WHERE message = ? AND step = ?"
-_NUMBER = "UPDATE answer SET nr = ? WHERE message = ? AND step = ? AND data IS NULL AND nr IS NULL"
+_NUMBER = "UPDATE answer SET nr = ?, kept = ? WHERE message = ? AND step = ? AND data IS NULL AND nr IS NULL"
 
 
 class AnswerRow(NamedTuple):
@@ -57,22 +57,36 @@ class RequestRow(NamedTuple):
 class RequestSequence(Struct, frozen=True):
     """The commit of the requests that one step makes in turn: the step's `name`, by which they are recognised, and the
     `number` of the new delivery. Their answers stay valid when the message is planned anew, unless the sequence `ends`
-    with nothing done."""
+    with nothing done. With `is_named` the earlier answers have the name already."""
 
     name: str
     number: int | None = None
     ends: bool = False
+    is_named: bool = False
 
 
 class SequenceState(Struct, frozen=True):
     """The progress of a message: the answers on disk, the `unsaved` answers, the requests it waits for, the targets and
-    numbers of its `requests`, and the `last` number."""
+    numbers of its `requests`, and the `last` number. With `is_continued` only the newest request was read."""
 
     answers: Mapping[str, Answer]
     unsaved: Mapping[str, Answer]
     waiting: frozenset[str]
     requests: Mapping[str, tuple[str, int]]
     last: int
+    is_continued: bool = False
+
+
+class KnownSequence(Struct, frozen=True):
+    """The state of a message `before` its newest request, and the name and the number of that request."""
+
+    before: SequenceState
+    called: str
+    number: int
+
+    def followed_by(self, newest: SequenceState) -> SequenceState:
+        answers, requests = {**self.before.answers, **newest.answers}, {**self.before.requests, **newest.requests}
+        return replace(newest, answers=answers, requests=requests, is_continued=True)
 
 
 def sequence_state(
@@ -126,7 +140,7 @@ def _may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:
 
 def save_sequences(transaction: Transaction, courses: Sequence[tuple[int, int, RequestSequence]]) -> None:
     """Saves the progress of sequential requests, by message and step, in the transaction of their effects."""
-    numbers = [(item.number, message, step) for message, step, item in courses if item.number is not None]
+    numbers = [(item.number, item.name, message, step) for message, step, item in courses if item.number is not None]
     transaction.db.executemany(_NUMBER, numbers)
-    names = [(None if item.ends else item.name, message, step) for message, step, item in courses]
+    names = [(None if item.ends else item.name, message, step) for message, step, item in courses if not item.is_named]
     transaction.db.executemany(_COURSE, names)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.engine.staged.store import final_answers, sequential_requests
 from esb.engine.staged.store.continuation import commit_progress
-from esb.engine.staged.store.sequential_requests import AnswerRow, RequestRow
+from esb.engine.staged.store.sequential_requests import AnswerRow, KnownSequence, RequestRow, SequenceState
 from esb.engine.staged.store.stages import OpenMessage, Progress, Stage
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
@@ -36,6 +36,13 @@ _READ_ANSWERS = """SELECT message, step, target, about, data, nr, kept FROM answ
 WHERE message IN (SELECT value FROM json_each(?)) ORDER BY message, step, nr, target"""
 _SENT = f"""SELECT message, id, target, nr, state, due, expires, maybe_sent, error FROM delivery
 WHERE message IN (SELECT value FROM json_each(?)) AND nr >= {FIRST_REQUEST_NR} ORDER BY message, nr"""
+_EARLIER_ANSWERS = """SELECT a.message, a.step, a.target, a.about, a.data, a.nr, a.kept FROM message m
+JOIN answer a ON a.message = m.id AND a.step < CAST(substr(m.stage, length('remote:') + 1) AS INTEGER)
+WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY a.message, a.step, a.nr, a.target"""
+_NEWEST_ANSWER = """SELECT message, step, target, about, data, nr, kept FROM answer
+WHERE message = ? AND step = ? AND target = ? AND nr = ?"""
+_NEWEST_SENT = """SELECT message, id, target, nr, state, due, expires, maybe_sent, error FROM delivery
+WHERE message = ? AND nr = ?"""
 _LEFT = f"""SELECT id, message, nr, target, size, state, line, order_key FROM delivery
 WHERE message IN (SELECT value FROM json_each(?)) AND nr >= {FIRST_REQUEST_NR}
 AND state NOT IN ('delivered', 'superseded')
@@ -99,9 +106,25 @@ class RequestState(Struct, frozen=True):
 
 
 def read_request_states(
-    db: sqlite3.Connection, places: Sequence[StepPlace], now: float
-) -> list[RequestState | sequential_requests.SequenceState]:
-    """The state of the requests at these places."""
+    db: sqlite3.Connection, places: Sequence[StepPlace], known: Sequence[KnownSequence | None], now: float
+) -> list[RequestState | SequenceState]:
+    """The state of the requests at these places. `known` has what each one need not read again."""
+    continued = [item and _continue(db, place, item, now) for place, item in zip(places, known, strict=True)]
+    others = iter(_read_whole(db, [place for place, state in zip(places, continued, strict=True) if not state], now))
+    return [state or next(others) for state in continued]
+
+
+def _continue(db: sqlite3.Connection, place: StepPlace, known: KnownSequence, now: float) -> SequenceState | None:
+    """None when the store does not have that request: its commit has failed, or the message was planned anew."""
+    message, step, name = place
+    answers = [*map(AnswerRow._make, db.execute(_NEWEST_ANSWER, (message, step, known.called, known.number)))]
+    requests = [*map(RequestRow._make, db.execute(_NEWEST_SENT, (message, known.number)))]
+    if not answers or not requests:
+        return None
+    return known.followed_by(sequential_requests.sequence_state(db, answers, requests, step, name or "", now))
+
+
+def _read_whole(db: sqlite3.Connection, places: Sequence[StepPlace], now: float) -> list[RequestState | SequenceState]:
     rows = (_ids([place.message for place in places]),)
     answer_rows: dict[int, list[AnswerRow]] = {}
     request_rows: dict[int, list[RequestRow]] = {}
@@ -109,7 +132,7 @@ def read_request_states(
         answer_rows.setdefault(item.message, []).append(item)
     for one in map(RequestRow._make, db.execute(_SENT, rows)):
         request_rows.setdefault(one.message, []).append(one)
-    found: list[RequestState | sequential_requests.SequenceState] = []
+    found: list[RequestState | SequenceState] = []
     for message, step, name in places:
         step_answers = answer_rows.get(message, [])
         step_requests = [one for one in request_rows.get(message, ()) if one.nr // FIRST_REQUEST_NR == step + 1]
@@ -140,10 +163,14 @@ def _request_state(answer_rows: Sequence[AnswerRow], request_rows: Sequence[Requ
     )
 
 
-def read_answers(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, dict[int, dict[str, Answer]]]:
-    """All answers that messages have had, by step and target."""
+def read_answers(
+    db: sqlite3.Connection, messages: Sequence[int], *, only_earlier: bool = False
+) -> dict[int, dict[int, dict[str, Answer]]]:
+    """The answers that messages have had, by step and target. `only_earlier` leaves out those of the step with requests
+    that each message waits at."""
     found: dict[int, dict[int, dict[str, Answer]]] = {}
-    for item in map(AnswerRow._make, db.execute(_READ_ANSWERS, (_ids(messages),))):
+    query = _EARLIER_ANSWERS if only_earlier else _READ_ANSWERS
+    for item in map(AnswerRow._make, db.execute(query, (_ids(messages),))):
         if item.data is not None:
             found.setdefault(item.message, {}).setdefault(item.step, {})[item.target] = item.answer
     return found

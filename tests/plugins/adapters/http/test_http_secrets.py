@@ -152,3 +152,24 @@ def test_a_body_without_a_place_for_the_secret_is_rejected(media, body):
     with pytest.raises(Rejected) as caught:
         write_secrets(body, media, {"A.K": KEY})
     assert caught.value.code == "D532"
+
+
+@pytest.mark.parametrize("plain", ["winter", "471100"])
+@pytest.mark.parametrize("polls", [False, True])
+async def test_data_that_equals_a_plain_secret_stays_and_an_echo_is_reported(
+    tmp_path, monkeypatch, caplog, plain, polls
+):
+    monkeypatch.setenv("SHOP_KEY", plain)
+    data = {"name": f"{plain} tyres", "kind": plain, "n": 4711001, "total": 471100}
+    echo = {"self": f"/list?k={plain}&a=1", "apiKey": plain, "pin": int(plain) if plain.isdigit() else plain}
+    async with peer(answer(200, json.dumps({**data, **echo}))) as there:
+        url = there.url("/list?k={secret:shop}")
+        text = f'{SECRETS}[target.out]\nfile = "out"\n[route.r]\nto = ["out"]\nfrom = {{ poll = "GET {url}" }}'
+        async with api_bus(tmp_path, text if polls else api(url)) as bus:
+            if polls:
+                await until(lambda: any(tmp_path.glob("out/[!.]*")))
+            body = next(tmp_path.glob("out/[!.]*")).read_bytes() if polls else (await bus.post())[2]
+    found = json.loads(body)
+    assert {name: found[name] for name in data} == data
+    assert plain not in str([found[name] for name in echo])
+    assert caplog.text.count("repeats a secret") == 1

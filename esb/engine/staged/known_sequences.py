@@ -1,0 +1,44 @@
+"""Keeps the answers of long sequences in memory, so that each turn reads only the newest one from the store."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.engine.staged.store.sequential_requests import KnownSequence, SequenceState
+from esb.engine.staged.store.step_requests import RequestState, RequestTurn, StepPlace
+
+MIN_ANSWERS: Final = 4
+MAX_BYTES: Final = 64_000_000
+_BYTES_PER_ANSWER: Final = 2000
+"""An estimate for all but the body."""
+
+
+class KnownSequences:
+    """The oldest entries make room for new ones. A message without an entry reads all its answers again."""
+
+    def __init__(self) -> None:
+        self._entries: dict[str, tuple[StepPlace, KnownSequence, int]] = {}
+        self._size = 0
+
+    def forget(self, uid: str) -> None:
+        if (entry := self._entries.pop(uid, None)) is not None:
+            self._size -= entry[2]
+
+    def get(self, uid: str, place: StepPlace) -> KnownSequence | None:
+        entry = self._entries.get(uid)
+        return entry[1] if entry is not None and entry[0] == place else None
+
+    def keep(self, place: StepPlace, state: RequestState | SequenceState, turn: RequestTurn) -> None:
+        """Remembers the state before this turn, if the turn does nothing but send the only open request."""
+        self.forget(turn.progress.message.uid)
+        if not isinstance(state, SequenceState):
+            return
+        number = None if turn.sequence is None else turn.sequence.number
+        if number is None or turn.answers or state.waiting or len(state.answers) < MIN_ANSWERS:
+            return
+        (called,) = turn.requests
+        size = sum(len(answer.body) + _BYTES_PER_ANSWER for answer in state.answers.values())
+        self._entries[turn.progress.message.uid] = (place, KnownSequence(state, called, number), size)
+        self._size += size
+        while self._size > MAX_BYTES:
+            self.forget(next(iter(self._entries)))
