@@ -9,7 +9,8 @@ from esb.config.model import AskFirst, Config, Place, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics
-from esb.plugin.option_types import Template
+from esb.plugin.effects import StepEffect
+from esb.plugin.option_types import Duration, Template
 
 _WITHOUT_BODY = ("GET ", "HEAD ")
 _CHANGING = ("PUT ", "DELETE ")
@@ -33,6 +34,17 @@ def check_questions(config: Config, diagnostics: Diagnostics, expressions: Expre
         if question.response is None and (route := _route_with_response(config, target.name)):
             message = f'route "{route}" takes the response of "{target.name}", and gets none when it is lost'
             diagnostics.warn(here, "W560", message, 'add response = "reply" or a part of it to ask_first', key=True)
+        _check_time_to_ask(config, target, diagnostics)
+
+
+def _check_time_to_ask(config: Config, target: TargetSpec, diagnostics: Diagnostics) -> None:
+    """A step that gives up before the question undoes a request that may still arrive."""
+    needed = Duration(target.timeout + target.question_wait)
+    for step in (step for route in config.routes.values() for step in route.do if step.effect.undoes):
+        timeout = step.option("timeout")
+        if target.name in step.callees and timeout is not None and timeout <= needed:
+            message = f'this step undoes after {timeout}, and "{target.name}" may ask only after {needed}'
+            diagnostics.warn((*step.place, "timeout"), "W502", message, "raise timeout, or leave it out", key=True)
 
 
 def _own_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, str]]:
@@ -71,7 +83,11 @@ def _route_with_response(config: Config, name: str) -> str:
         if (
             any(reply.kind == "from" and reply.target == name for reply in replies)
             or any(to.target == name and to.response is not None for to in route.recipients)
-            or any(name in step.callees and step.effect.responses == "needed" for step in steps)
+            or any(name in step.callees and _uses_responses(step.effect) for step in steps)
         ):
             return route.name
     return ""
+
+
+def _uses_responses(effect: StepEffect) -> bool:
+    return bool(effect.responses or (effect.undoes and effect.sets))

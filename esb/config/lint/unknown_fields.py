@@ -85,7 +85,8 @@ class KnownFields(Struct, frozen=True):
         effect = step.effect
         if effect.body == "parts":
             path = str(step.main_value)
-            found = self.shape.at(("rows",) if path == "rows" and "rows" in self.shape.fields else _path_keys(path))
+            keys = ("rows",) if path == "rows" and "rows" in self.shape.fields else _path_keys(path)
+            found = self.shape.at(keys) if keys or path in ("body", "rows") else None  # the step reports a wrong path
             return None if found is None else replace(self, shape=found)
         if effect.body == "read":
             return None if "own names" in step.codec_traits else self

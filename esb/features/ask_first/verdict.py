@@ -49,7 +49,11 @@ class AnswerRules:
             return Verdict("unknown", f"{answered}: {reasons}")
         if not any(faults.values()):
             return Verdict("unknown", f"{answered}: both `arrived` and `not_arrived` are true")
-        return Verdict("not arrived", answered) if faults["arrived"] else self._arrived(variables, answered)
+        if not faults["arrived"]:
+            return self._arrived(variables, answered)
+        if answer.further:
+            return Verdict("unknown", f"{answered}, and it may be on a further page ({answer.further})")
+        return Verdict("not arrived", answered)
 
     def _variables(self, answer: Reply) -> Mapping[str, Any]:
         """`reply` is a tree, or else a text. An empty body gives none, so that no condition on it is true."""

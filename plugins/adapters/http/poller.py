@@ -149,7 +149,9 @@ class HttpPoller:
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
         self._progress = Progress(state=options.start)
-        self._has_warned = self._has_gone_back = False
+        self._has_warned = self._has_gone_back = self._has_seen_repeat = False
+        self._is_announced = False
+        self._longest_page = 0
         self._end = end_statuses(options)
         self._is_first_window = True
 
@@ -328,7 +330,7 @@ class HttpPoller:
         response = await self._send_confirmed(method, url, headers, body)
         if response.status == 304:
             return None
-        if self._progress.url and response.status in self._end:
+        if self._progress.url and self._is_behind_last_page(response.status):
             self._context.logger("http").info(
                 "%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200]
             )
@@ -346,6 +348,16 @@ class HttpPoller:
         if not response.is_complete:
             raise Rejected("the answer broke off, or is longer than max_reply", code="D446")
         return response
+
+    def _is_behind_last_page(self, status: int) -> bool:
+        """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
+        options, format = self._options, self._context.config_format
+        if status not in self._end or not self._is_announced or options.end is not None or options.partial:
+            return status in self._end
+        if format.applies("further pages") or options.is_post or options.period:
+            return False
+        format.note("further pages", options.poll)
+        return True
 
     def _method_and_body(self, url: str, scope: Mapping[str, Any]) -> tuple[str, bytes]:
         """All pages of a poll have the same body, with the state at its beginning."""
@@ -385,9 +397,22 @@ class HttpPoller:
         else:
             is_new, number = self._numbers.next_page(self._requests.number(url), digests, self._progress.last_page)
             next_url = "" if number is None else self._requests.address(url, number)
+            self._is_announced = bool(further_page(response.status, response.headers, response.body, is_paged=True))
+            self._warn_of_repeat(digests, is_last=number is None)
         if not next_url and (items or (self._next is None and self._options.page is None)):
             self._check_last_page(response)
         return Page(items, bodies, digests, next_url) if is_new else Page((), (), digests, next_url)
+
+    def _warn_of_repeat(self, digests: Sequence[str], *, is_last: bool) -> None:
+        """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
+        self._longest_page = max(self._longest_page, len(digests))
+        is_repeat = is_last and digests and digests == self._progress.last_page
+        if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
+            self._has_seen_repeat = True
+            self._context.logger("http").warning(
+                '%s: a full page equals the one before, and ends the poll; check that the API counts by "%s"',
+                self._context.name, self._options.page,
+            )  # fmt: skip
 
     def _extract_items(self, scope: Mapping[str, Any], response: Response) -> Sequence[Any]:
         """Returns the items of a page. Without the option `items` the whole response is one item. A page without a body

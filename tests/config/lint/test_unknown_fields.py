@@ -230,3 +230,9 @@ qty = 'int(item.qty)'
         for line in field_problems(tmp_path, '{ read = "json" }, { map = "m" }', cases, more=maps)
     ]
     assert found == ([expected] if expected else [])
+
+
+def test_nothing_is_known_after_a_split_at_an_invalid_path(tmp_path: Path) -> None:
+    maps = "[map.m]\nlines = { each = 'body.lines', map = 'line' }\n[map.line]\nqty = 'int(item.qty)'\n"
+    steps = '{ read = "json" }, { map = "m" }, { split = "lines" }'
+    assert not [line for line in field_problems(tmp_path, steps, when("body.qty > 1"), more=maps) if "E216" in line]

@@ -68,3 +68,18 @@ def test_a_wrong_question_is_refused(tmp_path, given, code):
 @pytest.mark.parametrize("key", ['with = "{bdy.id}"', 'response = "body.id"'])
 def test_the_expressions_of_a_question_are_checked(tmp_path, key):
     assert [code[0] for code in codes(tmp_path, question=f"{QUESTION}, {key}")] == ["E"]
+
+
+@pytest.mark.parametrize(
+    ("step", "warnings"),
+    [
+        ('saga = [{ ask = "shop" }]', []),
+        ('saga = [{ ask = "shop" }], into = "body.made"', ["W560"]),
+        ('saga = [{ ask = "shop" }], timeout = "30s"', ["W502"]),
+        ('saga = [{ ask = "shop" }], timeout = "1h"', []),
+        ('enrich = "shop", with = "{body}", into = "body.made", miss = "none"', ["W560"]),
+    ],
+)
+def test_a_step_that_lacks_the_response_or_the_time_for_the_question_is_reported(tmp_path, step, warnings):
+    found = codes(tmp_path, read=f'{{ read = "json" }}, {{ {step} }}')
+    assert [code for code in found if code.startswith(("W5", "E"))] == warnings

@@ -9,6 +9,7 @@ from contextlib import closing
 from functools import partial
 
 import pytest
+from support.list_apis import serving
 from support.waiting import until
 
 from esb import MaybeSent, Receipt, Rejected, Reply, Unavailable
@@ -368,3 +369,15 @@ async def test_all_waiting_deliveries_are_asked_about_after_one_wait_when_attemp
         await bus.send("orders", '{"id":3}')
         await bus.settled()
         assert (counts(bus), bus.targets["shop"].bodies) == ((2, 3), [b'{"id":2}', b'{"id":3}'])
+
+
+@pytest.mark.parametrize(("total", "state"), [(0, "parked"), (1, "delivered")])
+async def test_the_first_page_of_a_list_can_show_an_arrival_but_no_absence(total, state):
+    page = {"total": total, "@odata.nextLink": "/orders?page=2"}
+    with serving(lambda _: page) as api:
+        async with open_harness(config(find=FIND.replace("http://shop.example.org", api.url)), real=["find"]) as bus:
+            bus.targets["shop"].answer("timeout")
+            uid = (await bus.send("orders", '{"id": "A"}')).id
+            await bus.settled()
+            await bus.advance(WAIT_S + 1)
+            assert ((await delivery(bus, uid)).state, len(bus.targets["shop"].received)) == (state, 1)

@@ -243,3 +243,23 @@ async def test_a_post_has_its_secrets_in_its_body(tmp_path, monkeypatch):
         async with polling(tmp_path, api, options) as source:
             assert source.numbers == [0]
     assert api.requests[0].json == {"all": True, "key": "a-long-key-4711"}
+
+
+@pytest.mark.parametrize(("more", "format", "is_down"), [("", 2, True), ("end = [422]", 2, False), ("", 1, False)])
+async def test_the_refusal_of_an_announced_page_is_no_end_by_default(tmp_path, caplog, more, format, is_down):
+    def habit(request):
+        return {"data": ROWS[:2], "has_more": True} if request.query["p"] == "1" else Response({}, 422)
+
+    options = f'poll = "GET URL/?p=1"\nitems = "body.data"\npage = "p"\n{more}'
+    with serving(habit) as api:
+        async with polling(tmp_path, api, options, format=format) as source:
+            assert (source.numbers, "end = [422]" in source.problem) == ([0, 1], is_down)
+    assert ("further page" in caplog.text) == (format == 1)
+
+
+@pytest.mark.parametrize("last", [1, 3])
+async def test_a_full_page_that_comes_twice_is_reported_once(tmp_path, caplog, last):
+    with serving(lambda request: ROWS[2 * min(int(request.query["p"]), last) - 2 :][:2]) as api:
+        async with polling(tmp_path, api, 'poll = "GET URL/?p=1"\nitems = "body"\npage = "p"') as source:
+            await source.again()
+    assert caplog.text.count("equals the one before") == (last == 1)
