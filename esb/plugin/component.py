@@ -95,7 +95,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
 
 BusOption = Literal[
     "codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes", "allow",
-    "require_tls", "pass_headers",
+    "require_tls", "pass_headers", "timeout",
 ]  # fmt: skip
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
@@ -112,6 +112,7 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "require_tls": "sources that listen: when it is false, `esb doctor` does not count their `tls`",
     "pass_headers": "targets: the patterns of a `HeaderFilter`. When a target has any, messages keep the capitals and "
     "the types of their headers",
+    "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
 }
 
 O = TypeVar("O", bound=Struct)  # noqa: E741
