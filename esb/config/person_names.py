@@ -31,7 +31,7 @@ def ignores_capitals(config: Config, provider: str) -> bool:
     return has_typed_names(config, provider) and ConfigFormat(config.format).applies("capitals of a person")
 
 
-def listed_people(config: Config, names: Iterable[str]) -> list[str]:
+def listed_names(config: Config, names: Iterable[str]) -> list[str]:
     """The names of `editors` or `approvers`, spelled as these people are called when they have signed in."""
     return sorted({
         comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names

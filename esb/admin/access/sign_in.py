@@ -92,7 +92,7 @@ class SignIn:
         return await handler(request)
 
     async def _check_header(self, request: web.Request) -> Login | None:
-        """The use of a key is no sign-in. That of a provider's token or password is."""
+        """A request with a provider's token or password counts as a sign-in; one with a key does not."""
         try:
             login = await self._logins.authenticate(_read_credentials(request))
         except NoGroup as error:

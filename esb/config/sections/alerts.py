@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
-from esb.config.person_names import listed_people, without_provider
+from esb.config.person_names import listed_names, without_provider
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
 from esb.config.sections.logins import check_reference
 from esb.config.sections.parse_context import ParseContext
@@ -78,7 +78,7 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
     owners |= {item.owner for item in config.targets.values()}
     approvers = [name for use in find_table_uses(config) for name in use.options.get("approvers", ())]
     approvers += [name for template in config.templates.values() for name in template.approvers]
-    owners |= {without_provider(name, config) for name in listed_people(config, approvers)}
+    owners |= {without_provider(name, config) for name in listed_names(config, approvers)}
     for name, channel in config.channels.items():
         _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
         if channel.ca is not None and not (config.folder / channel.ca).is_file():

@@ -12,7 +12,7 @@ from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.holidays import FUNCTION, is_named
 from esb.config.sections.option_values import leaves
-from esb.config.sections.users import check_listed_people, is_person
+from esb.config.sections.users import check_listed_names, is_person
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 TableKind = Literal["routing", "decision", "lookup", "holidays"]
@@ -65,7 +65,7 @@ def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:
         yield TableUse("holidays", options["table"], (*place, "except"), options)
 
 
-def _list_people(config: Config, uses: Sequence[TableUse]) -> Iterator[tuple[Place, str]]:
+def _list_names(config: Config, uses: Sequence[TableUse]) -> Iterator[tuple[Place, str]]:
     """Each name in the `editors` and `approvers` of tables and forms."""
     sections = [(use.place, use.options) for use in uses]
     sections += [(("template", name), config.raw_values["template"][name]) for name in config.templates]
@@ -76,7 +76,7 @@ def _list_people(config: Config, uses: Sequence[TableUse]) -> Iterator[tuple[Pla
 def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
     """Reports editors and approvers who are no users, or who could never change their table."""
     uses = [] if diagnostics.errors else list(find_table_uses(config))
-    check_listed_people(config, _list_people(config, uses), diagnostics)
+    check_listed_names(config, _list_names(config, uses), diagnostics)
     approved = {use.name for use in uses if use.options.get("approvers")}
     for use in uses:
         for key in ("editors", "approvers"):

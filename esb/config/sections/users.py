@@ -91,7 +91,7 @@ def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
     return name in users or (bool(person) and provider in providers)
 
 
-def check_listed_people(config: Config, listed: Iterable[tuple[Place, str]], diagnostics: Diagnostics) -> None:
+def check_listed_names(config: Config, listed: Iterable[tuple[Place, str]], diagnostics: Diagnostics) -> None:
     """Warns of names in `editors` and `approvers` that may stand for another person than was meant, or for nobody."""
     warned = set()
     for place, name in listed:

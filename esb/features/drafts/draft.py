@@ -13,7 +13,7 @@ from esb.admin.request_parsing import DraftOutdated, NotFound
 from esb.admin.request_types import OnBehalf
 from esb.admin.store.config_history import log_unless_recorded
 from esb.config.model import Config
-from esb.config.person_names import is_among, listed_people
+from esb.config.person_names import is_among, listed_names
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.drafts import queries
@@ -69,14 +69,14 @@ def is_admin(caller: OnBehalf) -> bool:
 
 def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
     spec = config.templates.get(template)
-    return spec is not None and (is_admin(caller) or actor_of(caller) in listed_people(config, spec.editors))
+    return spec is not None and (is_admin(caller) or actor_of(caller) in listed_names(config, spec.editors))
 
 
 def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
     """Approvers do not approve their own submissions."""
     approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
     actor = actor_of(caller)
-    return is_admin(caller) or (actor in listed_people(config, approvers) and not is_among(actor, [draft.author]))
+    return is_admin(caller) or (actor in listed_names(config, approvers) and not is_among(actor, [draft.author]))
 
 
 def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:

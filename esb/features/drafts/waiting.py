@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import WaitingDraft
 from esb.config.model import Config
-from esb.config.person_names import is_among, listed_people
+from esb.config.person_names import is_among, listed_names
 from esb.features.drafts.draft import Draft, read_all
 
 
@@ -27,7 +27,7 @@ async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
 
 def _describe(draft: Draft, config: Config) -> WaitingDraft:
     named = config.templates[draft.template].approvers if draft.template in config.templates else ()
-    approvers = [name for name in sorted(listed_people(config, named)) if not is_among(name, [draft.author])]
+    approvers = [name for name in sorted(listed_names(config, named)) if not is_among(name, [draft.author])]
     title = describe_wait(draft.title, [draft.author], approvers)
     return {
         "name": draft.id, "approvers": approvers, "routes": [], "page": f"/ui/drafts/{draft.id}", "command": "esb page",

@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Final
 
 from esb.config.model import CaseSpec, Config
-from esb.config.person_names import listed_people
+from esb.config.person_names import listed_names
 from esb.config.policies.opening_hours import split_closed_days
 from esb.config.sections.case_file import COLUMNS
 from esb.config.sections.csv_file import CsvFile, FileForm
@@ -50,8 +50,8 @@ class Table:
         self.routes = routes
         self.name, self.kind = uses[0].name, uses[0].kind
         self.version = version_of(content)
-        self.editors = listed_people(config, (name for use in uses for name in use.options.get("editors", ())))
-        self.approvers = listed_people(config, (name for use in uses for name in use.options.get("approvers", ())))
+        self.editors = listed_names(config, (name for use in uses for name in use.options.get("editors", ())))
+        self.approvers = listed_names(config, (name for use in uses for name in use.options.get("approvers", ())))
         self.file = self.read(content)
         self.columns = list(self.file.columns)
         self.rows = number_rows(self.file)

@@ -92,7 +92,7 @@ class Session:
         self, root: str, names: Sequence[str], dn_attribute: str | None, attributes: Sequence[str]
     ) -> list[Entry]:
         """The entries of these names below `root`, without those of other servers. One search finds them by their
-        `dn_attribute`. Those that it misses, as the server's limits or access rules may cause, are read one by one."""
+        `dn_attribute`. Entries that the server's limits or access rules hide from it are read one by one."""
         found = []
         if dn_attribute is not None:
             found = self._search(root, any_of([dn_attribute], names), attributes, tolerated=(_REFERRAL, *_CLOSED_ROOT))
