@@ -17,6 +17,7 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.delivery.flow_control import TokenBucket
 from esb.engine.store.outbox.engine_queries import message_state
+from esb.engine.store.sqlite.inflight_journal import encode_key
 from esb.engine.store.startup import count_crashes
 from esb.errors import Busy
 from esb.plugin.option_types import Duration
@@ -216,7 +217,9 @@ async def test_the_first_delivery_of_a_key_is_skipped_also_when_set_aside_withou
             await bus.send("orders", f'{{"k": "A", "n": {number}}}')
         await bus.settled()
         for _ in range(3 if why == "poison" else 0):
-            await bus.bus.store.write(lambda transaction: count_crashes(transaction, [1], []))
+            await bus.bus.store.write(
+                lambda transaction: count_crashes(transaction, [1], [("active", encode_key(1).hex())])
+            )
     http = 'http = "POST http://127.0.0.1:1/{body.n}"\nid_header = "I"'
     text = ORDERED if why == "poison" else ORDERED.replace('memory = "erp"', http)
     async with start(tmp_path, text, clock) as bus:

@@ -22,7 +22,7 @@ from esb.engine.delivery.flow_control import FlowControl, TokenBucket
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.outcomes import OutcomeWriter
-from esb.engine.delivery.sender import SendWrapper
+from esb.engine.delivery.sender import Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
@@ -216,17 +216,19 @@ class Lane:
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""
         outcomes, started = self.outcomes, self._context.clock.now()
-        erased = self._context.store.erased_deliveries
+        erased, send = self._context.store.erased_deliveries, self._grouping.send
         for row in batch.rows:
             if row.expires is not None or row.crashes or row.maybe_received or (erased and row.row in erased):
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return
+                if any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows):
+                    send = self._send_watched
                 break
         outcomes.begin(batch.rows)
         self._under_way += 1
         try:
-            results = await self._grouping.send(batch, task)
+            results = await send(batch, task)
         except asyncio.CancelledError:
             if task.cancelling():  # the lane ends or is opened anew
                 self._interrupt(batch, started)
@@ -247,6 +249,11 @@ class Lane:
             self._under_way -= 1
             if self._draining:
                 self._notify_if_idle()
+
+    async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Sends deliveries that another crash may park. A delivery from the broker has no row."""
+        keys = [row.row if row.row > 0 else row.id for row in batch.rows]
+        return await self._context.store.inflight.watch(keys, partial(self._grouping.send, batch, task))
 
     def _interrupt(self, batch: Batch, started: float) -> None:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""

@@ -341,25 +341,26 @@ class PartReader:
                     return [replace(part, outer=before.body, count=len(items)) for part in parts]
         return None
 
-    def next_chunk(self) -> tuple[list[NewMessage], MessageError | None, bool]:
+    def next_chunk(self, *, only_one: bool = False) -> tuple[list[NewMessage], MessageError | None, bool]:
         """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished."""
         made: list[NewMessage] = []
+        row, max_parts = self._row, 1 if only_one else MAX_CHUNK_PARTS
         try:
-            finished = self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._fill, made)
+            finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, max_parts)
         except MessageError as error:
             return made, error, False
         return made, None, finished
 
-    def _fill(self, made: list[NewMessage]) -> bool:
+    def _fill(self, made: list[NewMessage], max_parts: int) -> bool:
         """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
         All are read before the first is planned: the code of each stage then stays in the processor's cache."""
         parts: list[PartMessage] = []
         try:
-            return self._read_chunk(parts)
+            return self._read_chunk(parts, max_parts)
         finally:
             self._plan_chunk(parts, made)
 
-    def _read_chunk(self, parts: list[PartMessage]) -> bool:
+    def _read_chunk(self, parts: list[PartMessage], max_parts: int) -> bool:
         """Adds the next parts, each within a time limit of its own. Returns whether the input is finished."""
         renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
         for part, last in self._parts:
@@ -368,7 +369,7 @@ class PartReader:
                 self.digests += self._digest(part)
             parts.append(self._to_message(part, last))
             size += len(part.raw)
-            if len(parts) >= MAX_CHUNK_PARTS or size >= MAX_CHUNK_BYTES:
+            if len(parts) >= max_parts or size >= MAX_CHUNK_BYTES:
                 return last
             renew_limit(whole_size)
         if not self._index:

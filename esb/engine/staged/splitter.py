@@ -22,7 +22,15 @@ from esb.engine.staged.corrected_files import Correction, find_correction
 from esb.engine.staged.part_reader import PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import hold_partial_response, replan, stored_message, to_progress
-from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, work_id
+from esb.engine.staged.stage_context import (
+    RESUMING,
+    WHOLE_SPLIT,
+    StageContext,
+    config_lost,
+    failure_reason,
+    is_poison,
+    work_id,
+)
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
 from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile, Stage, stages_of
@@ -98,11 +106,12 @@ class ChunkWriter:
             await self.commit(progress)
             return
         progress = replace(progress, keeps_all_parts=False)
-        position = work_id(row, progress.next_index - len(progress.made))
+        first = progress.next_index - len(progress.made)
+        position = work_id(row, first)
         if not progress.made:
             await self.commit(progress)
             return
-        if position in self._sent_unsaved or store.crashes.count("claim", position):
+        if position in self._sent_unsaved or self._context.follows_crash(row, first):
             await self.commit(replace(progress, made=[part.as_maybe_sent() for part in progress.made]))
         elif row.made == "source" and PROBE_HEADER not in row.headers:  # others are followed through their parts
             await self._send_first(progress, position)
@@ -221,7 +230,7 @@ class Splitter:
 
     async def _continue_or_fail(self, row: OpenMessage) -> Exception | None:
         """Continues one message. A failure affects only this one. Returns the error when it must wait for the store."""
-        crashes = self._context.count_crashes(row, row.parts_done)
+        crashes = self._context.count_own_crashes(row)
         try:
             if is_poison(crashes):
                 reason = await self._context.forget_crashes(row, crashes, row.parts_done)
@@ -329,7 +338,8 @@ class Splitter:
         """Splits a message. Each chunk of parts is committed with the number of parts so far, so that a later run
         continues there."""
         reader = PartReader(planner, row, self._context.json, self._context.watchdog)
-        with ReaderThread(reader.close) as thread:
+        under_way = self._context.store.inflight.track("claim", work_id(row, WHOLE_SPLIT))
+        with ReaderThread(reader.close) as thread, under_way:
             await self._split_in(thread, reader, planner, row)
 
     async def _split_in(self, thread: ReaderThread, reader: PartReader, planner: Planner, row: OpenMessage) -> None:
@@ -337,7 +347,7 @@ class Splitter:
         # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
         whole = self._holds_shared_keys(planner)
         try:
-            with self._context.track(row, done):
+            with self._context.track(row, RESUMING if done else 0):
                 if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
                 correction = await find_correction(self._context.store, row, reader, thread)
@@ -366,8 +376,10 @@ class Splitter:
             while True:
                 async with nullcontext() if route.blocking else self._turns[row.route]:
                     is_paced = is_paced and await context.wait_for_lanes(route.targets)
+                    # Part by part, a slow split moves on between two kills, and a deadly part stays in its place.
+                    only_one = context.follows_crash(row, done)
                     with context.track(row, done):
-                        made, error, finished = await thread.run(_next_chunk, reader, row, done)
+                        made, error, finished = await thread.run(_next_chunk, reader, row, done, only_one)
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
@@ -440,10 +452,12 @@ class Splitter:
         self._context.wake_for(stages)
 
 
-def _next_chunk(reader: PartReader, row: OpenMessage, done: int) -> tuple[list[NewMessage], MessageError | None, bool]:
+def _next_chunk(
+    reader: PartReader, row: OpenMessage, done: int, only_one: bool
+) -> tuple[list[NewMessage], MessageError | None, bool]:
     """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
     try:
-        return reader.next_chunk()
+        return reader.next_chunk(only_one=only_one)
     except Exception as error:
         if not done or isinstance(error, (OSError, StoreError, NotReady)):
             raise

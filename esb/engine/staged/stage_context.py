@@ -11,15 +11,19 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.routing.planner import Planner
+from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
 from esb.engine.staged.store.open_messages import read_staged
 from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, StageKind
 from esb.engine.store.records import StoredDelivery
-from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, MAX_UNEXPLAINED_CRASHES
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe
 from esb.plugin.codecs import Codec
 from esb.plugin.watchdog import Watchdog
+
+WHOLE_SPLIT, RESUMING = -1, -2
+"""Positions in the journal: a split is under way, and it skips the parts that it has read before without a crash."""
 
 WrapStage = Callable[[AbstractContextManager[None], OpenMessage], AbstractContextManager[None]]
 
@@ -116,9 +120,23 @@ class StageContext(Struct, frozen=True, kw_only=True):
         """How often the process crashed while this message was being planned."""
         return self.store.crashes.count("claim", work_id(row, parts_done))
 
+    def follows_crash(self, row: OpenMessage, parts_done: int) -> bool:
+        """Whether the next part of a split may belong to a chunk that was in progress at a crash."""
+        reach = MAX_CHUNK_PARTS if self.count_crashes(row, WHOLE_SPLIT) else 1
+        return any(self.count_crashes(row, at) for at in range(parts_done, max(parts_done - reach, -1), -1))
+
+    def count_own_crashes(self, row: OpenMessage) -> int:
+        """The crashes that count against a message. A split goes on part by part after its first crash, so that this
+        one counts too when two more come at the same part."""
+        crashes, resuming = self.count_crashes(row, row.parts_done), self.count_crashes(row, RESUMING)
+        if resuming >= MAX_UNEXPLAINED_CRASHES:
+            return resuming
+        return max(crashes, self.count_crashes(row, WHOLE_SPLIT)) if crashes == MAX_CRASHES - 1 else crashes
+
     async def forget_crashes(self, row: OpenMessage, crashes: int, parts_done: int = 0) -> str:
         """Clears the crashes of a message that is quarantined because of them. Returns the reason."""
-        await self.store.crashes.forget(work_id(row, parts_done))
+        for position in (parts_done, WHOLE_SPLIT, RESUMING):
+            await self.store.crashes.forget(work_id(row, position))
         return f"poison: the process died {crashes} times while this message was planned"
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import logging
 import sqlite3
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -19,12 +19,12 @@ from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.rows import RowNumbers, fingerprint
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.sqlite import open_checks
-from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InflightJournal, decode_row, encode_key
+from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key, is_deadly
 from esb.errors import StoreCorrupt
 
 log = logging.getLogger("esb.store")
 
-CRASH_MEMORY_S = {"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0}
+CRASH_MEMORY_S = {"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0, "active": 7 * 86400.0}
 """Seconds for which a crash counts against the item that was in progress."""
 MIN_CLOCK_JUMP_S = 3600.0
 """Seconds by which the clock must differ to count as a jump."""
@@ -117,7 +117,7 @@ def begin_run(
 
 def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:
     deliveries = [decode_row(mark) for kind, mark in journal.left_over if kind == "delivery"]
-    others = [(kind, mark.hex()) for kind, mark in journal.left_over if kind != "delivery"]
+    others = {(kind, mark.hex()) for kind, mark in journal.left_over if kind != "delivery"}
     parked = count_crashes(transaction, deliveries, others)
     if parked:
         log.error("%d deliveries are parked: the process died several times while they were sent", parked)
@@ -171,13 +171,13 @@ def mark_clean_end(transaction: Transaction) -> None:
     transaction.db.execute("UPDATE node SET clean = 1")
 
 
-def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: Iterable[tuple[str, str]]) -> int:
+def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: Collection[tuple[str, str]]) -> int:
     """Counts a crash for everything that was in progress when the process died; returns how many deliveries are parked
     for it now. A batch is parked whole, also when its members have different counts: the rest would get another id."""
     counted = [row for number in deliveries for row in transaction.db.execute(_COUNT_CRASH, (number,)).fetchall()]
     parked = 0
     for number, crashes, batch, target in counted:
-        if crashes >= MAX_CRASHES:
+        if is_deadly(crashes, ("active", encode_key(number).hex()) in others):
             reason = _POISONED.format(n=crashes)
             parked += transaction.db.execute(_PARK, (reason, fingerprint(reason), number, batch, target)).rowcount
     transaction.db.executemany(

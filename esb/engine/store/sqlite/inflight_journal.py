@@ -7,11 +7,18 @@ a slot. The head has the last committed row numbers, by which a store that lost 
 from __future__ import annotations
 
 import hashlib
+import logging
 import mmap
 import os
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
+from typing import TypeVar
+
+from esb.plugin.activity import Activity, record_fatal_signal
+
+log = logging.getLogger("esb.store")
+R = TypeVar("R")
 
 _HEAD = struct.Struct("<8sqq8x")
 _SLOT = struct.Struct("<B7x16s8x")
@@ -21,7 +28,10 @@ SLOTS = 8192
 """Things in progress at once that are recorded. More than that are not: that costs a crash count, never a message."""
 MAX_CRASHES = 3
 """A message or delivery is set aside when the process has died this often while it was in progress."""
-KINDS = ("", "delivery", "claim", "body", "member")
+MAX_UNEXPLAINED_CRASHES = 20
+"""The same for work that was not seen to be a possible cause, so that no crash repeats for ever."""
+KINDS = ("", "delivery", "claim", "body", "member", "active")
+"""`active` is a delivery whose code runs. Only a delivery that was under way in two crashes gets this slot."""
 _KIND_NUMBERS = {name: number for number, name in enumerate(KINDS)}
 _SLOT_BYTES = _SLOT.size
 _EMPTY = b"\0" * _SLOT_BYTES
@@ -57,6 +67,8 @@ class InflightJournal:
             self._map = mmap.mmap(file, size)
         finally:
             os.close(file)
+        self.fault_file = path.with_name("last-fault")
+        self._has_fault = self.fault_file.exists() and self.fault_file.stat().st_size > 0
         self.left_over: list[tuple[str, bytes]] = []
         self.committed = (0, 0)
         magic, *numbers = _HEAD.unpack_from(self._map, 0)
@@ -69,6 +81,9 @@ class InflightJournal:
         """Clears all slots, after the left-over ones have been counted on disk."""
         _HEAD.pack_into(self._map, 0, _MAGIC, *self.committed)
         self._map[_HEAD.size :] = bytes(SLOTS * _SLOT.size)
+        if self._has_fault:
+            log.error("the last process was ended by a fault:\n%s", self.fault_file.read_text(errors="replace"))
+        self.fault_file.unlink(missing_ok=True)
         self._free = [_HEAD.size + number * _SLOT.size for number in range(SLOTS - 1, -1, -1)]
 
     def _read(self) -> list[tuple[str, bytes]]:
@@ -77,6 +92,8 @@ class InflightJournal:
             kind, mark = _SLOT.unpack_from(self._map, _HEAD.size + number * _SLOT.size)
             if 0 < kind < len(KINDS):
                 found.append((KINDS[kind], mark))
+        if self._has_fault:  # the code of a delivery may run in a thread that nobody watches
+            found += [("active", mark) for kind, mark in found if kind in ("delivery", "claim")]
         return found
 
     def enter(self, kind: str, key: int | str | bytes) -> int:
@@ -124,6 +141,22 @@ class InflightJournal:
         """Records something as in progress during the block."""
         return InflightBlock(self, kind, key)
 
+    async def watch(self, keys: Sequence[int | str], attempt: Callable[[], Awaitable[R]]) -> R:
+        """Runs an attempt, and records its deliveries as `active` whenever they do more than wait."""
+        entries = [encode_entry("active", key) for key in keys]
+        slots = [self.enter_encoded(_EMPTY) for _ in keys]
+
+        def report(is_active: bool) -> None:
+            for slot, entry in zip(slots, entries, strict=True):
+                if slot:
+                    self._map[slot : slot + _SLOT_BYTES] = entry if is_active else _EMPTY
+
+        record_fatal_signal(self.fault_file)
+        try:
+            return await Activity(report).watch(attempt)
+        finally:
+            self.leave_all(slots)
+
     def save_row_numbers(self, message: int, delivery: int) -> None:
         """Saves the highest committed rows."""
         known = self.committed
@@ -153,6 +186,11 @@ class InflightBlock:
 
     def __exit__(self, *error: object) -> None:
         self._journal.leave(self._slot)
+
+
+def is_deadly(crashes: int, was_active: bool) -> bool:
+    """Whether a delivery is parked that was under way in so many crashes."""
+    return crashes >= (MAX_CRASHES if was_active else MAX_UNEXPLAINED_CRASHES)
 
 
 def decode_row(mark: bytes) -> int:

@@ -16,7 +16,7 @@ from esb.clock import Clock
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.outbox_relay import PrefetchWindow, ReadyRows
 from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
-from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.engine.store.sqlite.inflight_journal import is_deadly
 from esb.engine.store.store import Store
 from esb.errors import DecodeError
 from esb.features.cluster.nodes.key_order import KeyOrder
@@ -311,8 +311,8 @@ class DeliveryConsumer:
         if row.maybe_received or (entry is not None and not row.since):
             # Only crashes of this node are known.
             row.crashes = self._store.crashes.count("claim", row.id)
-        if row.crashes >= MAX_CRASHES:
-            reason = f"poison: the process died {MAX_CRASHES} times during the delivery"
+        if row.crashes and is_deadly(row.crashes, self._store.crashes.count("active", row.id) > 0):
+            reason = f"poison: the process died {row.crashes} times during the delivery"
             self._settle_until_written(
                 Settlement(delivery=row, state="parked", reason=reason, cause="poison", counts=False, maybe_sent=True)
             )

@@ -1,0 +1,122 @@
+"""Tells a delivery that can end the process from one that only waits for its response.
+
+Only a delivery that was under way in two crashes is watched, so that other deliveries pay nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import os
+import resource
+import threading
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Any, Final, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+MAX_GROWTH_KB: Final = 64_000
+"""An attempt during which the process has grown by more stays active while it waits: it may hold that memory."""
+
+_current: ContextVar[Activity | None] = ContextVar("activity", default=None)
+
+
+class Activity:
+    """Calls `report` with True when the code of an attempt begins to run, and with False when all of it waits. The
+    tasks that it starts count too, and its calls of `asyncio.to_thread`. Threads call `report` too, one at a time."""
+
+    def __init__(self, report: Callable[[bool], None]) -> None:
+        self._report = report
+        self._running = 0
+        self._has_ended = False
+        self._lock = threading.Lock()
+        self._peak_kb = _read_peak_kb()
+
+    async def watch(self, attempt: Callable[[], Awaitable[R]]) -> R:
+        """Runs the attempt. Nothing is reported afterwards, also when a task of it goes on."""
+
+        async def run() -> R:
+            return await attempt()
+
+        _follow_tasks_and_threads(asyncio.get_running_loop())
+        token = _current.set(self)
+        try:
+            return await self.follow(run())
+        finally:
+            with suppress(ValueError):  # a coroutine that is collected is closed in another context
+                _current.reset(token)
+            with self._lock:
+                self._has_ended = True
+                self._report(False)
+
+    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+        """Awaits a coroutine. Its code between two waits is active."""
+        return await (coroutine if self._has_ended else self._step_through(coroutine))
+
+    @types.coroutine
+    def _step_through(self, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
+        value: Any = None
+        error: BaseException | None = None
+        while True:
+            try:
+                waited = self.call(coroutine.send, value) if error is None else self.call(coroutine.throw, error)
+            except StopIteration as done:
+                result: R = done.value
+                return result
+            try:
+                value, error = (yield waited), None
+            except BaseException as thrown:
+                error = thrown
+
+    def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
+        """Runs active code."""
+        self._count(1)
+        try:
+            return code(*arguments, **options)
+        finally:
+            self._count(-1)
+
+    def _count(self, change: int) -> None:
+        with self._lock:
+            self._running += change
+            if not self._has_ended:
+                self._report(self._running > 0 or _read_peak_kb() - self._peak_kb > MAX_GROWTH_KB)
+
+
+def _read_peak_kb() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+class _FollowedThreads(ThreadPoolExecutor):
+    def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
+        if (activity := _current.get()) is None:
+            return super().submit(code, *arguments, **options)
+        return super().submit(lambda: activity.call(code, *arguments, **options))
+
+
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    if (activity := _current.get()) is None:
+        return asyncio.Task(coroutine, loop=loop, **options)
+    task = asyncio.Task(activity.follow(coroutine), loop=loop, **options)
+    task.add_done_callback(lambda _: coroutine.close())  # it has not begun when the task is cancelled at once
+    return task
+
+
+def _follow_tasks_and_threads(loop: asyncio.AbstractEventLoop) -> None:
+    if loop.get_task_factory() is None:
+        loop.set_task_factory(_create_task)
+        loop.set_default_executor(_FollowedThreads(thread_name_prefix="asyncio"))
+
+
+def record_fatal_signal(file: Path) -> None:
+    """From now on, writes the stacks of all threads to the file when a fault ends the process, such as SIGSEGV in a
+    thread of a C library. Without effect on a full disk, or when faults go elsewhere (`PYTHONFAULTHANDLER`)."""
+    if not faulthandler.is_enabled():
+        with suppress(OSError):
+            faulthandler.enable(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))
