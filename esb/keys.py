@@ -51,8 +51,9 @@ def parse_keys(text: str, name: str) -> Keys:
     """The keys in the value of the secret `name`. Raises SecretMissing when it has none, or one that is too short."""
     lines = [line for part in re.split(r"[\r\n,]", text) if (line := part.strip())]
     if not lines or min(map(len, lines)) < MIN_KEY_CHARS:
+        comma = ", and a comma begins another key" if "," in text else ""
         raise SecretMissing(
-            f'secret "{name.removeprefix("secret:")}": a key needs at least {MIN_KEY_CHARS} random characters;'
+            f'secret "{name.removeprefix("secret:")}": a key needs at least {MIN_KEY_CHARS} random characters{comma};'
             " make one with: openssl rand -base64 32"
         )
     return Keys(tuple(Key(_derive(line.encode(), "id", 4).hex(), line.encode()) for line in dict.fromkeys(lines)))

@@ -13,7 +13,10 @@ from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.config.key_files import parse_expiry
+from esb.config.lint.trial_open import distinct_steps
+from esb.config.model import Config
 from esb.errors import ConfigError, EsbError
+from esb.keys import parse_keys
 from esb.redaction import Secrets
 
 
@@ -83,9 +86,9 @@ def check_secrets(context: click.Context, file: Path | None, as_json: bool) -> N
 
 def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> None:
     config, _ = load_config(file)
-    reader = Secrets(config.secrets, config.folder)
+    reader, keys = Secrets(config.secrets, config.folder), _key_references(config)
     rows = [
-        {"name": name, "from": str(reference), "state": _secret_state(reader, name)}
+        {"name": name, "from": str(reference), "state": _secret_state(reader, name, f"secret:{name}" in keys)}
         for name, reference in config.secrets.items()
     ]
     print_response(
@@ -97,9 +100,17 @@ def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> 
         raise SystemExit(1)
 
 
-def _secret_state(reader: Secrets, name: str) -> str:
+def _key_references(config: Config) -> set[object]:
+    """The secrets that are keys: of the store, of the journal, and of the steps that protect fields."""
+    steps = [step for _, step in distinct_steps(config) if step.effect.protects or step.effect.reveals]
+    return {config.bus.encrypt, config.bus.audit_key, *(getattr(step.options, "key", None) for step in steps)}
+
+
+def _secret_state(reader: Secrets, name: str, is_key: bool) -> str:
     try:
         value = reader.read(f"secret:{name}")
+        if is_key:
+            parse_keys(value, name)
     except EsbError as error:
         return str(error)
     return "there" if value == value.strip() else "there, with a space at its beginning or end: remove the space"

@@ -8,6 +8,7 @@ import os
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from uuid import uuid4
 
 from esb.errors import StoreError, StoreFull
 
@@ -32,13 +33,39 @@ def write_whole(path: Path, content: str | bytes) -> None:
     fsync_folder(path.parent)
 
 
-def fsync_folder(folder: Path) -> None:
-    """Fsyncs a folder: only then is a rename in it on disk."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def create_whole(path: Path, content: bytes) -> None:
+    """Creates a private file in one step. When another process was faster, its file stays. Raises OSError."""
+    temporary = path.with_name(f".{path.name}.{uuid4().hex}")
+    try:
+        with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        with suppress(FileExistsError):
+            os.link(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+    fsync_folder(path.parent)
+
+
+def fsync_tree(folder: Path) -> None:
+    """Fsyncs a folder and everything in it."""
+    for path in (*folder.rglob("*"), folder):
+        fsync_file(path)
+
+
+def fsync_file(path: Path) -> None:
+    """Fsyncs a file that is written and closed."""
+    descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def fsync_folder(folder: Path) -> None:
+    """Fsyncs a folder: only then is a rename in it on disk."""
+    fsync_file(folder)
 
 
 def as_disk_error(error: OSError, what: str) -> StoreError:

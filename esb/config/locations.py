@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from esb.config.durable_write import write_whole
+from esb.config.durable_write import fsync_folder, fsync_tree, write_whole
 from esb.config.model import BusSettings, Config
 from esb.config.sections.config_files import (
     COMPANION_FOLDERS,
@@ -43,7 +43,18 @@ _DATA_KEY: Final = re.compile(r"""^\s*data\s*=\s*(?:"([^"\n]+)"|'([^'\n]+)')""",
 
 def bus_data_folder(data: Path) -> Path:
     """The data folder of the whole bus, also when `data` is the folder of one of its workers."""
-    return data.parent.parent if data.parent.name == "workers" else data
+    if data.parent.name != "workers" or not data.name.isdigit():
+        return data
+    is_project = not (data.parent / "count").exists() and any(data.parent.glob("*.toml"))
+    return data if is_project else data.parent.parent
+
+
+def former_shared_folder(data: Path) -> Path | None:
+    """The folder in which earlier versions kept the shared files of a bus whose data folder lies in a folder named
+    `workers`. None for other buses, and when that is the data folder of another bus."""
+    former = data.parent.parent
+    is_in_use = (former / _LAST_GOOD_FOLDER).exists() or bus_data_folder(data) != data
+    return former if data.parent.name == "workers" and not is_in_use else None
 
 
 def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
@@ -193,7 +204,7 @@ def reject_files(config: Config, reason: str) -> None:
     reason accepts them again."""
     place = config.data_folder / _REJECTED_FILE
     if reason:
-        place.write_text(f"{hash_files(config.file)}\n{reason}")
+        write_whole(place, f"{hash_files(config.file)}\n{reason}")
     else:
         place.unlink(missing_ok=True)
 
@@ -221,7 +232,7 @@ def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
             shutil.copytree(worker_data / name, partial)
             _replace_folder(last_good, partial)
         elif (worker_data / name).is_file():
-            shutil.copyfile(worker_data / name, last_good)
+            write_whole(last_good, (worker_data / name).read_bytes())
         else:
             last_good.unlink(missing_ok=True)
 
@@ -269,11 +280,13 @@ def _former(folder: Path) -> Path:
 
 
 def _replace_folder(folder: Path, new: Path) -> None:
-    """After a kill at any moment, `folder` or else its former copy is complete."""
+    """After a kill or a power failure at any moment, `folder` or else its former copy is complete."""
+    fsync_tree(new)
     if folder.exists():
         shutil.rmtree(_former(folder), ignore_errors=True)
         folder.rename(_former(folder))
     new.rename(folder)
+    fsync_folder(folder.parent)
 
 
 class StoredConfig(Struct, frozen=True):

@@ -6,14 +6,14 @@ from __future__ import annotations
 import hashlib
 import hmac
 import json
-import os
 import re
 import secrets as randomness
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from esb.config.locations import bus_data_folder
+from esb.config.durable_write import create_whole
+from esb.config.locations import bus_data_folder, former_shared_folder
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.message.masking import Mask
@@ -78,23 +78,15 @@ def load_key(data: Path) -> bytes | None:
     place = bus_data_folder(data) / KEY_FILE
     try:
         if not place.exists():
-            _create_key(place)
+            create_whole(place, _new_key(place.parent))
         return place.read_bytes() or None
     except OSError:
         return None
 
 
-def _create_key(place: Path) -> None:
-    """Writes the key atomically. When another process was faster, its key stays."""
-    partial = place.with_name(f".{KEY_FILE}.{randomness.token_hex(4)}")
-    descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(randomness.token_bytes(32))
-            file.flush()
-            os.fsync(file.fileno())
-        os.link(partial, place)
-    except FileExistsError:
-        pass
-    finally:
-        partial.unlink(missing_ok=True)
+def _new_key(data: Path) -> bytes:
+    """A random key, or the one that an earlier version has put beside the project."""
+    former = former_shared_folder(data)
+    if former is not None and (former / KEY_FILE).is_file():
+        return (former / KEY_FILE).read_bytes()
+    return randomness.token_bytes(32)

@@ -7,9 +7,10 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from esb.config.durable_write import as_disk_error, write_whole
-from esb.config.locations import bus_data_folder
+from esb.config.durable_write import as_disk_error, create_whole, fsync_folder, write_whole
+from esb.config.locations import bus_data_folder, former_shared_folder
 from esb.config.store_key import find_cipher
+from esb.config.stored_tables import STORED_FOLDER
 from esb.errors import StoreError
 from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, Cipher
 
@@ -19,6 +20,23 @@ _DEAD_FRAMES: Final = f"{DEAD_FRAMES_FOLDER}/{'?' * 64}"
 _FILES: Final = ("leases/*.checkpoint", f"{TOKENS_FOLDER}/*.json", _DEAD_FRAMES, f"workers/*/{_DEAD_FRAMES}")
 _UNFINISHED_FILES: Final = (f"leases/*.{'?' * 32}", f"{TOKENS_FOLDER}/*.part")
 """The temporary names of these files, which a killed process leaves behind."""
+
+
+def move_misplaced_files(store: Path) -> None:
+    """Moves the refresh tokens and changed tables that an earlier version has put beside the project into the data
+    folder. A file that is there already is newer, and stays. Raises OSError."""
+    data = bus_data_folder(store)
+    if (former := former_shared_folder(data)) is None:
+        return
+    for path in [*former.glob(f"{TOKENS_FOLDER}/*.json"), *former.glob(f"{STORED_FOLDER}/*.table")]:
+        if path.parent.name == TOKENS_FOLDER and not path.with_suffix(".lock").exists():
+            continue  # the file of another program
+        place = data / path.relative_to(former)
+        place.parent.mkdir(exist_ok=True, mode=0o700)
+        with suppress(FileNotFoundError):  # another worker was faster
+            create_whole(place, path.read_bytes())
+            fsync_folder(data)
+            path.unlink()
 
 
 def seal_for(path: Path, content: bytes) -> bytes:

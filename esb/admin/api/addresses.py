@@ -11,6 +11,7 @@ from pathlib import Path
 from ssl import SSLContext
 
 from esb.admin.store.data_folder import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
+from esb.config.durable_write import write_whole
 from esb.config.model import LOCAL_ADMIN, Config
 
 log = logging.getLogger("esb.admin")
@@ -37,7 +38,7 @@ def open_local_port(config: Config) -> socket.socket:
         listener = socket.create_server((LOCAL_HOST, 0))
     if (port := listener.getsockname()[1]) != last:
         try:
-            (config.data_folder / PORT_FILE).write_text(f"{port}\n")
+            write_whole(config.data_folder / PORT_FILE, f"{port}\n")
         except OSError as error:
             log.warning("the port of the page cannot be saved, so that links in notifications miss it: %s", error)
     return listener

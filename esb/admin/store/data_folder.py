@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from esb.config.durable_write import fsync_folder, write_whole
+from esb.config.locations import bus_data_folder
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
 from esb.errors import StoreError
@@ -24,7 +26,7 @@ def worker_folder(data: Path, number: int) -> Path:
 
 def is_only_store(folder: Path) -> bool:
     """Whether the store in this folder is that of a bus which has never run with workers."""
-    return not (folder / "workers").exists() and not (folder.name.isdigit() and folder.parent.name == "workers")
+    return not (folder / "workers").exists() and bus_data_folder(folder) == folder
 
 
 def check_path_length(place: Path) -> None:
@@ -43,10 +45,9 @@ def read_worker_count(data: Path) -> int:
 
 def save_worker_count(data: Path, count: int) -> None:
     """Saves how many workers run from now on."""
-    new_file = data / "workers" / ".count"
-    new_file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    new_file.write_text(str(count))
-    new_file.rename(new_file.with_name("count"))
+    (data / "workers").mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_whole(data / "workers" / "count", str(count))
+    fsync_folder(data)
 
 
 def check_bus_keys(stores: Path, data: Path) -> None:

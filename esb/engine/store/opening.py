@@ -10,6 +10,7 @@ from pathlib import Path
 
 from esb.clock import Clock
 from esb.config.locations import bus_data_folder
+from esb.config.sealed_files import move_misplaced_files
 from esb.config.store_key import find_cipher, running_with
 from esb.engine.store.backlog import Backlog, BacklogLimits, Limits
 from esb.engine.store.outbox.engine_queries import body_file_names
@@ -68,6 +69,7 @@ async def open_store(
         check_local_disk(folder)
         await asyncio.to_thread(create_database, folder, node)
         with disk_errors(folder):
+            move_misplaced_files(folder)
             journal = InflightJournal(folder / "inflight")
         stack.callback(journal.close)
         connection = Connection(folder / DATABASE_NAME, durable=durable, cipher=cipher)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from esb.config.durable_write import fsync_file
 from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -79,6 +80,7 @@ def save_file_numbers(folder: Path) -> None:
     file.touch(mode=0o600)
     if file.read_text() != (inodes := _file_numbers(folder)):
         file.write_text(inodes)
+        fsync_file(file)
 
 
 def _mark_moved_copy(db: sqlite3.Connection, folder: Path) -> None:

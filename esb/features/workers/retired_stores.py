@@ -15,7 +15,16 @@ from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 
-_STORE_FILES = (f"{DATABASE_NAME}-shm", f"{DATABASE_NAME}-wal", "bodies", "inflight", "last-fault", "home", "reserve", DATABASE_NAME)
+_STORE_FILES = (
+    f"{DATABASE_NAME}-shm",
+    f"{DATABASE_NAME}-wal",
+    "bodies",
+    "inflight",
+    "last-fault",
+    "home",
+    "reserve",
+    DATABASE_NAME,
+)
 _COUNT_SQL = """SELECT
 (SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')) + (SELECT count(*) FROM message WHERE stage <> ''),
 (SELECT count(*) FROM delivery WHERE state IN ('dead', 'parked'))

@@ -16,7 +16,7 @@ from msgspec import Raw
 
 from esb.admin.store.data_folder import worker_folder
 from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
-from esb.config.durable_write import try_lock
+from esb.config.durable_write import fsync_file, fsync_folder, try_lock
 from esb.config.sealed_files import seal_for
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
@@ -109,12 +109,16 @@ class WorkerGroup:
             os.close(descriptor)
 
     def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
-        """Saves the position of a source for the worker that runs it next. No fsync is needed: a worker that resumes
-        from an older position reads messages again, and they are recognised by their source message id."""
+        """Saves the position of a source for the worker that runs it next. Only the first one needs an fsync: a worker
+        that resumes from an older position reads messages again, and they are recognised by their source message id."""
         path = self.shared_file(source, "checkpoint")
         part = path.with_suffix(f".{uuid4().hex}")
         part.write_bytes(seal_for(path, checkpoint))
+        is_first = not path.exists()
         part.rename(path)
+        if is_first:
+            fsync_file(path)
+            fsync_folder(path.parent)
 
     def read_checkpoint(self, source: str) -> bytes | None:
         """The saved position of a source; None when no worker has saved one. Raises StoreError without its key."""

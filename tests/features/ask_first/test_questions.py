@@ -19,6 +19,7 @@ from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.restored_copy import mark_copy
+from esb.engine.store.sqlite.inflight_journal import encode_key
 from esb.engine.store.startup import count_crashes
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
@@ -338,7 +339,8 @@ async def test_the_wait_counts_on_through_a_restart(tmp_path):
 async def test_questions_do_not_end_the_count_of_crashes_r15():
     async with open_harness(config()) as bus:
         uid = await lost(bus, NONE, NONE)
-        crash = partial(count_crashes, deliveries=[(await delivery(bus, uid)).row], others=())
+        row = (await delivery(bus, uid)).row
+        crash = partial(count_crashes, deliveries=[row], others=[("active", encode_key(row).hex())])
         assert await bus.bus.store.write(crash) == 0
         await bus.advance(WAIT_S + 1)
         assert counts(bus) == (1, 0), "after a crash the wait begins anew"

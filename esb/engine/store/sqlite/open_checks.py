@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.config.durable_write import as_disk_error, fsync_folder
+from esb.config.durable_write import as_disk_error, fsync_file, fsync_folder
 from esb.config.store_key import find_cipher
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
@@ -149,11 +149,7 @@ def _build_database(new_file: Path, node: str) -> None:
     if mode != "wal":
         raise StoreError(f"{new_file} does not support WAL: its journal_mode stays {mode}")
     new_file.chmod(0o600)
-    descriptor = os.open(new_file, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    fsync_file(new_file)
 
 
 def check_header(file: Path) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.durable_write import create_whole, fsync_folder
 from esb.config.model import Config, TargetSpec
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
 from esb.engine.cluster import Cluster, ClusterContext
@@ -438,7 +439,8 @@ def _save_dead_frame(folder: Path, body: bytes) -> Path:
     """Writes the bytes of a dead frame to a file named by their hash."""
     path = folder / DEAD_FRAMES_FOLDER / hashlib.sha256(body).hexdigest()
     path.parent.mkdir(exist_ok=True)
-    path.write_bytes(seal_for(path, body))
+    create_whole(path, seal_for(path, body))
+    fsync_folder(folder)
     return path
 
 

@@ -5,9 +5,7 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 from uuid import uuid4
@@ -16,6 +14,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from esb.config.durable_write import create_whole
 from esb.engine.peers import Notice, read_node_name
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_reader
@@ -200,11 +199,7 @@ def _machine_id(folder: Path) -> str:
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     path = folder / "id"
     if not path.exists():
-        new = folder / f".id.{uuid4().hex}"
-        new.write_text(uuid4().hex)
-        with suppress(FileExistsError):
-            os.link(new, path)
-        new.unlink()
+        create_whole(path, uuid4().hex.encode())
     return path.read_text()
 
 

@@ -401,7 +401,7 @@ async def test_a_delivery_cut_off_by_a_crash_is_parked_by_policy_and_at_the_thir
     await pair.begin("a")
     uid = (await pair["a"].send("{}")).id
     await begun.wait()
-    died = [("claim", encode_key(f"{uid}.erp").hex())]
+    died = [(kind, encode_key(f"{uid}.erp").hex()) for kind in ("claim", "active")]
     for _ in range(deaths):
         await pair["a"].bus.store.write(lambda transaction: count_crashes(transaction, [], died))
     await pair.end("a", killed=True)
