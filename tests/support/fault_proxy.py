@@ -96,6 +96,22 @@ class Proxy:
             self.cut()
 
 
+class LingeringProxy(Proxy):
+    """Does not pass on the end of a client: the server keeps the connection, as after a power cut. `lingered` counts
+    such connections."""
+
+    lingered = 0
+
+    async def _pipe(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, to_server: bool) -> None:
+        with suppress(OSError):
+            while data := await reader.read(CHUNK):
+                if not writer.is_closing():
+                    writer.write(data)
+        if not to_server:
+            raise ConnectionResetError
+        self.lingered += 1
+
+
 class Frames:
     """AMQP 0-9-1 frames in a stream: type, channel, size, payload, end (section 2.3.5). A piece ends with a frame."""
 

@@ -377,7 +377,7 @@ class Splitter:
                 async with nullcontext() if route.blocking else self._turns[row.route]:
                     is_paced = is_paced and await context.wait_for_lanes(route.targets)
                     # Part by part, a slow split moves on between two kills, and a deadly part stays in its place.
-                    only_one = context.follows_crash(row, done)
+                    only_one = context.count_crashes(row, WHOLE_SPLIT) > 0 and context.follows_crash(row, done)
                     with context.track(row, done):
                         made, error, finished = await thread.run(_next_chunk, reader, row, done, only_one)
                     await self._writer.wait_for_store(row.route)

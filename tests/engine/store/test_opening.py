@@ -413,6 +413,7 @@ async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Pat
             if number < 3:
                 assert [(item.crashes, item.maybe_sent) for item in rows] == [(number, True), (0, False)]
                 store.inflight.enter("delivery", row.row)
+                store.inflight.enter("active", row.row)
                 await crashed(tmp_path / str(number), tmp_path / str(number + 1))
             else:
                 assert [item.row for item in rows] == [other.row]
@@ -433,6 +434,7 @@ async def test_a_batch_is_parked_whole_when_one_member_was_under_way_at_three_cr
             await store.write(lambda transaction: save_batches(transaction, [("b.erp", [first, second])]))
             store.inflight.enter("delivery", first)
             store.inflight.enter("delivery", second)
+            store.inflight.enter("active", first)
             await crashed(tmp_path / str(number), tmp_path / str(number + 1))
     async with opened(tmp_path / "3") as store:
         assert [item.row for item in (await store.read(read_due, "erp", NOW, 10))[0]] == [other]
