@@ -227,6 +227,11 @@ class MirroredNode:
             self.acknowledged[name] = (route, body)
         return name
 
+    async def until_acknowledged(self, more: int) -> None:
+        """Waits for that many further messages."""
+        wanted = self.statuses[202] + more
+        await until(lambda: self.statuses[202] >= wanted, "messages are accepted", pause=0.002)
+
     async def send_files(self) -> None:
         def rows(route: str) -> str:
             return "id\n" + "".join(f"{route}-{number}\n" for number in range(ROWS))
@@ -280,8 +285,8 @@ class MirroredNode:
                 await self.send("grouped", group=name)
         for _ in range(2):  # an attempt may have failed just before the targets were mended
             await until(self._is_empty, "nothing waits", seconds=200, pause=0.3)
-            await typed(self.disk.root, "parked", "release", "--all", "--yes")
-            await typed(self.disk.root, "dead", "replay", "--all", "--yes")
+            await typed(self.disk.root, "parked", "release", "--all")
+            await typed(self.disk.root, "dead", "release", "--all")
         await until(self._is_empty, "nothing waits", seconds=200, pause=0.3)
 
     async def _is_empty(self) -> bool:

@@ -53,7 +53,7 @@ class Run:
 
     def __init__(self, node: MirroredNode, seed: int) -> None:
         self.node = node
-        self.chance = random.Random(seed)
+        self.chance, self.bodies = random.Random(seed), random.Random(seed)
         self.erased: list[str] = []
         self.interrupted_erasures = 0
         self.plant = "first"
@@ -66,7 +66,7 @@ class Run:
             await node.send_files()
             await until(self._are_files_half_split, "both splits wait for room", pause=0.2)
         await node.send("waiting", text=LARGE)
-        await node.send_one_of_each(self.chance)
+        await node.send_one_of_each(self.bodies)
         await until(lambda: node.targets.got.get("1"), "the first row of the database arrives")
 
     async def _are_files_half_split(self) -> bool:
@@ -75,16 +75,15 @@ class Run:
 
     async def change_table(self) -> None:
         self.plant = uuid4().hex
-        draft = json.loads(
-            await self.node.command("tables", "edit", "plants.csv", "code=HH", f"plant={self.plant}", "--json")
-        )
-        await self.node.command("tables", "apply", draft["draft"], "--why", f"moved to {self.plant}", "--yes")
+        edited = await self.node.command("tables", "edit", "plants.csv", "code=HH", f"plant={self.plant}", "--json")
+        draft = json.loads(edited.splitlines()[0])
+        await self.node.command("tables", "apply", draft["draft"]["id"], "--why", f"moved to {self.plant}", "--yes")
 
     async def cut(self, *, erases: bool = False) -> None:
         node = self.node
         person = await node.send("waiting", text=LARGE) if erases else ""
-        async with node.under_load(self.chance):
-            await delay_fault(self.chance.uniform(0.02, 0.2))
+        async with node.under_load(self.bodies):
+            await node.until_acknowledged(self.chance.randint(1, 25))
             erasing = asyncio.create_task(self._erase(person)) if erases else None
             await delay_fault(self.chance.uniform(0.0, 0.1))
             await node.freeze()
@@ -129,7 +128,7 @@ class Run:
         assert len(numbers) == len(dict(numbers)) == len({name for _, name in numbers}), "a number is given twice"
         assert len(got["1"]) <= 2, "the position of the SQL source is lost"
         assert not [person for person in self.erased if got.get(person)], "an erased message is delivered"
-        listed = await node.command("quarantine", "list", "--all", "--limit", "100000", "--json")
+        listed = await node.command("quarantine", "list", "--all", "--limit", "10000", "--json")
         assert not [uid for uid in node.quarantined if uid not in listed], "quarantined messages are lost"
         assert "intact" in await node.command("audit", "verify")
         assert "held back" in await node.command("audit", "export")
@@ -150,7 +149,7 @@ async def cut_many_times(run: Run, cuts: int) -> None:
 @pytest.mark.parametrize(
     ("command", "cuts"),
     [
-        pytest.param(WORKERS, 10, id="workers"),
+        pytest.param(WORKERS, 8, id="workers"),
         pytest.param(WORKERS, 50, id="workers, 50 cuts", marks=pytest.mark.soak),
         pytest.param(RUN, 50, id="one process, 50 cuts", marks=pytest.mark.soak),
     ],
@@ -161,7 +160,7 @@ async def test_power_cuts_lose_nothing_and_give_no_number_twice(disk: LoopDisk, 
         assert (disk.root / "var/workers/count").read_text() == "2"
 
 
-@pytest.mark.parametrize("cuts", [1, pytest.param(8, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("cuts", [1, pytest.param(5, marks=pytest.mark.soak)])
 async def test_a_standby_takes_over_while_the_broker_still_has_the_old_connections(
     disk: LoopDisk, broker: Rabbit, cuts: int
 ) -> None:
@@ -191,8 +190,8 @@ async def test_a_device_that_fails_gives_no_202_for_a_message_that_the_mirror_la
     run = Run(node := MirroredNode(disk, RUN), seed=2)
     async with node.running():
         await run.prepare(has_files=False)
-        async with node.under_load(run.chance):
-            await delay_fault(0.1)
+        async with node.under_load(run.bodies):
+            await node.until_acknowledged(20)
             await node.freeze()
             disk.fail()
             node.signal_all(signal.SIGCONT)

@@ -83,7 +83,7 @@ class InflightJournal:
         self._map[_HEAD.size :] = bytes(SLOTS * _SLOT.size)
         if self._has_fault:
             log.error("the last process was ended by a fault:\n%s", self.fault_file.read_text(errors="replace"))
-        self.fault_file.unlink(missing_ok=True)
+            self.fault_file.unlink()
         self._free = [_HEAD.size + number * _SLOT.size for number in range(SLOTS - 1, -1, -1)]
 
     def _read(self) -> list[tuple[str, bytes]]:
