@@ -56,16 +56,16 @@ def file_reader(suffix: str) -> Callable[[bytes], Any] | None:
     return None if name is None else import_module(f"esb_plugins.{name}").read_file
 
 
-def table_reader(suffix: str) -> Callable[[bytes, str, str, int], Iterator[tuple[int, list[Any]]]] | None:
+def table_reader(suffix: str) -> Callable[[bytes, str, str, int, int | None], Iterator[tuple[int, list[Any]]]] | None:
     """The reader in `esb_plugins.TABLE_READERS` for a table of the configuration; None when there is none. It gets the
-    content, a sheet, a range and the largest size, and yields the header and the rows with their lines. It raises
-    ImportError without its library, DecodeError and OptionError."""
+    content, a sheet, a range, the largest size and the most rows, and yields the header and the rows with their lines.
+    It raises ImportError without its library, DecodeError and OptionError."""
     found = import_module("esb_plugins").TABLE_READERS.get(suffix.lower())
     return None if found is None else import_module(f"esb_plugins.{found[0]}").read_table
 
 
 def table_writer(suffix: str) -> ModuleType:
-    """The module with `write_table` and `rewrite_table` for such a table. Raises ImportError without its library."""
+    """The module with `write_table`, `rewrite_table` and `read_version`. Raises ImportError without its library."""
     return import_module(f"esb_plugins.{import_module('esb_plugins').TABLE_READERS[suffix.lower()][0]}.table_writer")
 
 

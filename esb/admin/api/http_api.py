@@ -76,6 +76,7 @@ from esb.network.server_tls import ServerTls
 log = logging.getLogger("esb.admin")
 
 MAX_BODY_BYTES = 64_000_000
+_TOO_LARGE = f"a request has at most {MAX_BODY_BYTES // 10**6} MB, and a file in Base64 three quarters of that"
 PROVIDER_PATH = "/worker/provider"
 USERS_PATH = "/worker/users"
 """The paths for the supervisor of a worker, on the socket only: it has neither the running configuration
@@ -164,7 +165,8 @@ class AdminApi:
                 raise web.HTTPMisdirectedRequest(reason="this host name is not in [bus] admin_hosts")
             response: web.StreamResponse = await handler(request)
         except web.HTTPException as error:
-            response = json_response(error.status, problem(error.status, f"C{error.status}", error.reason))
+            reason = _TOO_LARGE if error.status == 413 and request.path not in FORM_PATHS else error.reason
+            response = json_response(error.status, problem(error.status, f"C{error.status}", reason))
             if "Allow" in error.headers:
                 response.headers["Allow"] = error.headers["Allow"]
         except EsbError as error:

@@ -94,13 +94,14 @@ class FileForm(Struct, frozen=True, kw_only=True):
 class CsvFile:
     """The columns and rows of one file. Reports problems at their cell. Raises DecodeError when the file cannot be
     decoded. `wanted` are the columns by which the delimiter is recognised. `data` is read in place of the file.
+    Reading stops after `max_rows`.
 
     Ignored, because spreadsheets write them: a first line `sep=;`, rows of delimiters only, and columns at the end
     without a name and a value. Also a header that is repeated, because files were put together."""
 
     def __init__(
         self, path: Path, form: FileForm, diagnostics: Diagnostics, mark: Mark = "", wanted: Collection[str] = (), *,
-        data: bytes | None = None,
+        data: bytes | None = None, max_rows: int | None = None,
     ) -> None:  # fmt: skip
         self.name = f"{LOOKUPS_FOLDER}/{path.name}"
         self.columns: tuple[str, ...] = ()
@@ -113,14 +114,15 @@ class CsvFile:
         self._decimal_mark = mark
         self._is_workbook = False
         self._numbers: set[str] = set()
+        self._max_rows = max_rows
         if data is None and path.stat().st_size <= MAX_BYTES:
             data = path.read_bytes()
         self.data, self.form = data or b"", form
-        if data is None or data.count(b"\n") > MAX_LINES:
+        if data is None or (max_rows is None and data.count(b"\n") > MAX_LINES):
             message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
             self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
         elif (read := table_reader(path.suffix)) is not None and data.startswith(b"PK"):
-            self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES))
+            self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES, max_rows))
         else:
             refuse_other_format(data)
             if form.sheet or form.range:
@@ -170,6 +172,10 @@ class CsvFile:
         self._numbers.add(text)
         return text
 
+    def is_number_cell(self, text: str) -> bool:
+        """Whether a workbook has this text as a number."""
+        return text in self._numbers
+
     def _mark_of(self, text: str) -> Mark:
         """The decimal mark of a cell. A number in a workbook never has an unclear one."""
         return self._decimal_mark or ("." if text in self._numbers else "")
@@ -177,7 +183,9 @@ class CsvFile:
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
         # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
-        for record in list(CsvReader(as_declared([data], "utf-8"), self._dialect)):
+        for record in CsvReader(list(as_declared([data], "utf-8")), self._dialect):
+            if len(self.rows) == self._max_rows or (self._max_rows and self._error_count):
+                break
             if record.fault:
                 hint = 'write "" for a " inside a cell'
                 self.report_fault(record, 0, "E351", f"invalid CSV: {record.fault}", hint)

@@ -13,6 +13,7 @@ from esb.config.sections.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import Mark, cell_number, cell_value
 from esb.config.toml.diagnostics import suggest_word
+from esb.features.tables.files import encoding_of
 from esb.features.tables.responses import CellProblem, ColumnJson
 from esb.features.tables.table import Row, Table, is_blank, key_columns
 from esb.message.topic_names import TOPIC_PREFIX
@@ -55,6 +56,8 @@ def describe_columns(table: Table) -> list[ColumnJson]:
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
     about |= dict.fromkeys(options.get("when", ()), "a condition: DE, DE | AT, >= 100, or empty for any value")
     about |= _ABOUT.get(table.kind, {})
+    if is_routing and "on" in options:
+        about["key"] = f"the value of {options['on']}"
     choices = {"to": _choices(table), "map": list(table.config.maps)} if is_routing else {}
     return [
         {
@@ -72,11 +75,21 @@ def check_cells(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
 
 def _find_errors(table: Table, rows: Sequence[Row]) -> Iterator[CellProblem]:
     checks = [_RowCheck(table, use) for use in table.uses]
+    encoding = "utf-8" if table.file.is_workbook else encoding_of(table.file)[1]
     for number, (id, cells) in enumerate(rows, 1):
         if not is_blank(cells):
             row = dict(zip(table.columns, map(str.strip, cells), strict=True))
-            for column, text in dict(fault for check in checks for fault in check.find_faults(row, number)).items():
+            faults = dict(fault for check in checks for fault in check.find_faults(row, number))
+            for column, text in (faults | dict(_check_letters(row, encoding))).items():
                 yield {"table": table.name, "row": id, "number": number, "column": column, "text": text}
+
+
+def _check_letters(row: Mapping[str, str], encoding: str) -> Iterator[Fault]:
+    for column, text in () if encoding.startswith("utf") else row.items():
+        try:
+            text.encode(encoding)
+        except UnicodeEncodeError as error:
+            yield column, f"the file is saved as {encoding}, which has no letter {text[error.start]!r}"
 
 
 class _RowCheck:

@@ -205,9 +205,11 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
 @_subcommand("upload plants.csv plants.xlsx")
 @click.argument("table")
 @click.argument("path", type=click.File("rb"))
-def upload(table: str, path: BinaryIO, file: Path | None, as_json: bool) -> None:
-    """Make a new draft with all rows of a CSV file or a workbook."""
-    response: Edited = _call(file, "POST", "/tables/edit", table=table, upload=base64.b64encode(path.read()).decode())
+@click.option("--draft", help="Replace the rows of this draft, and make no new one.")
+def upload(table: str, path: BinaryIO, draft: str | None, file: Path | None, as_json: bool) -> None:
+    """Make a draft with all rows of a CSV file or a workbook."""
+    basis, content = _name_draft(file, draft, None) if draft else {}, base64.b64encode(path.read()).decode()
+    response: Edited = _call(file, "POST", "/tables/edit", table=table, upload=content, **basis)
     _report_edit(response, as_json)
 
 
@@ -316,6 +318,8 @@ def history(file: Path | None, as_json: bool, **fields: Any) -> None:
 @_subcommand("undo plants.csv CHANGE")
 @click.argument("table")
 @click.argument("change")
+@click.option("--key", help="Undo only the row with this key.")
+@click.option("--column", help="Undo only the cells of this column.")
 def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Make a draft that undoes a change in the history."""
     response: Edited = _call(file, "POST", "/tables/undo", **fields)

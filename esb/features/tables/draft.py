@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import cached_property
-from typing import Final
+from typing import Final, Literal
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -24,6 +24,11 @@ from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
+
+
+Upload = Literal["", "current", "merged", "outdated", "unknown"]
+"""How the upload of a draft stood to the table: it was of the running version, of an older one whose later changes were
+merged into it, of an older one that is no longer stored, or it named no version."""
 
 
 class Draft(Struct, frozen=True, kw_only=True):
@@ -49,6 +54,7 @@ class Draft(Struct, frozen=True, kw_only=True):
     approver: str = ""
     note: str = ""
     has_failed: bool = False
+    upload: Upload = ""
 
     @property
     def replaces_file(self) -> bool:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -86,16 +86,14 @@ async def save_cells(visit: Visit) -> web.Response:
 
 
 async def upload(visit: Visit) -> web.Response:
-    """An upload is always a new draft, so that it replaces nothing that somebody has typed."""
+    """An upload is a new draft, unless its button names the draft that it replaces."""
     form, file = await visit.form(), (await visit.request.post()).get("file")
     if not isinstance(file, web.FileField):
         return visit.redirect(table_url(visit), Notice("failing", "Choose a CSV file or a workbook first."))
     with file.file:
         content = base64.b64encode(file.file.read()).decode()
     try:
-        edited = await visit.post(
-            Edited, "/tables/edit", table=table_of(visit), version=form.get("version"), upload=content
-        )
+        edited = await visit.post(Edited, "/tables/edit", table=table_of(visit), **_basis_of(form), upload=content)
     except Refused as error:
         return visit.redirect(table_url(visit), refusal_notice(f"{file.filename} was not taken", error))
     draft = edited["draft"]
@@ -121,9 +119,16 @@ async def add_row(visit: Visit) -> web.Response:
 
 
 async def undo(visit: Visit) -> web.Response:
+    form = await visit.form()
+    part = parse_field(form, "part", dict[Literal["key", "column"], str]) or {}
     try:
         edited = await visit.post(
-            Edited, "/tables/undo", table=table_of(visit), change=(await visit.form()).get("change")
+            Edited,
+            "/tables/undo",
+            table=table_of(visit),
+            change=form.get("change"),
+            key=part.get("key"),
+            column=part.get("column"),
         )
     except Refused as error:
         return visit.redirect(table_url(visit, "history"), refusal_notice("Not undone", error))

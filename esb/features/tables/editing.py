@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import Final
 
@@ -25,18 +26,18 @@ from esb.features.tables.changes import TableConflict, read_disk
 from esb.features.tables.conflicts import read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
-from esb.features.tables.files import read_upload
-from esb.features.tables.requests import ChangeRequest, EditRequest, MergeRequest
+from esb.features.tables.number_marks import with_marks_of_table
+from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
 from esb.features.tables.responses import Edited
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Cells, Row, Table
+from esb.features.tables.uploads import MAX_ROWS, open_upload, rows_of_upload, version_of_upload
 
 MAX_CELL_CHARACTERS: Final = 32_767
 """The limit of a cell in a spreadsheet."""
 _END: Final = 0
 
 MAX_DRAFTS: Final = 20
-MAX_ROWS: Final = 200_000
 
 
 class _Edit(Struct, frozen=True, forbid_unknown_fields=True, tag_field="op", tag=str.lower):
@@ -168,16 +169,44 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
         else:
             draft = await _new_draft(control, table)
             content = DraftRows(table.columns, table.rows, table.rows, len(table.rows) + 1)
+        if "upload" in request:
+            draft, content = await _take_upload(control, table, draft, b64decode(request["upload"]))
         content, inserted = await asyncio.to_thread(_edit_rows, table, content, request)
         return {**await _save(control, request, table, draft, content), "inserted": inserted}
 
 
+async def _take_upload(control: ControlBus, table: Table, draft: Draft, data: bytes) -> tuple[Draft, DraftRows]:
+    """The rows of an upload, with the changes that were applied since its download. Raises DecodeError."""
+    rows, version = await asyncio.to_thread(_read_upload, table, data)
+    draft = replace(draft, base=table.version, disk="", undoes="")
+    older = None if version in ("", table.version) else await _read_older_rows(control, table, version)
+    if older is None:
+        draft = replace(draft, upload="current" if version == table.version else "outdated" if version else "unknown")
+        return draft, await asyncio.to_thread(_based_on, table, [cells for _, cells in table.rows], rows)
+    content = await asyncio.to_thread(_based_on, table, older, rows)
+    try:
+        return replace(draft, upload="merged"), await asyncio.to_thread(_merge, table, content, table.content, None)
+    except TableConflict:
+        return replace(draft, upload="merged", base=version), content
+
+
+def _read_upload(table: Table, data: bytes) -> tuple[list[Cells], str]:
+    upload = open_upload(data, table.file)
+    return with_marks_of_table(table, upload, rows_of_upload(upload, table.file)), version_of_upload(upload, table.file)
+
+
+async def _read_older_rows(control: ControlBus, table: Table, version: str) -> list[Cells] | None:
+    """None when the history no longer has that version, or has it with other columns."""
+    for change in await control.query(history.read_changes, table.name, history.MAX_CONTENTS):
+        if version in (change.before, change.after):
+            with suppress(NotFound, TableConflict):
+                before, after = await read_contents(control, table, change.id)
+                return await asyncio.to_thread(read_version, table, before if version == change.before else after)
+    return None
+
+
 def _edit_rows(table: Table, content: DraftRows, request: EditRequest) -> tuple[DraftRows, list[int]]:
-    rows, next_id = content.rows, content.next_id
-    if "upload" in request:
-        rows = align_rows(table, content.base, read_upload(b64decode(request["upload"]), table.file), next_id)
-        next_id += len(rows)
-    editor = RowEditor(table, rows, next_id)
+    editor = RowEditor(table, content.rows, content.next_id)
     editor.apply(request.get("edits", ()))
     return DraftRows(table.columns, content.base, list(editor.rows()), editor.next_id), editor.inserted
 
@@ -234,8 +263,10 @@ async def read_contents(control: ControlBus, table: Table, change: str) -> tuple
     return await asyncio.to_thread(history.unpack_contents, contents)
 
 
-async def undo_change(control: ControlBus, request: ChangeRequest) -> Edited:
-    """Makes the draft that takes one change back. Later changes stay; those of the same cells are a conflict."""
+async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
+    """Makes the draft that takes one change back, or a row or a cell of it.
+
+    Later changes stay; those of the same cells are a conflict."""
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
@@ -246,8 +277,33 @@ async def undo_change(control: ControlBus, request: ChangeRequest) -> Edited:
         content = await asyncio.to_thread(
             lambda: _based_on(table, read_version(table, after), read_version(table, before))
         )
+        if request.get("key") or request.get("column"):
+            content = await asyncio.to_thread(_only_part, table, content, request.get("key"), request.get("column"))
         try:
             content = await asyncio.to_thread(_merge, table, content, table.content, None)
         except TableConflict:
             draft = replace(draft, base=version_of(after))
         return await _save(control, request, table, draft, content)
+
+
+def _only_part(table: Table, content: DraftRows, key: str | None, column: str | None) -> DraftRows:
+    """Keeps the changes of the row with this key and of this column; each may be left open. Raises BadRequest."""
+    base = dict(content.base)
+    labels = {id: {table.label(cells)} for id, cells in content.rows}
+    for id, cells in content.base:
+        labels.setdefault(id, set()).add(table.label(cells))
+    chosen = {id for id, names in labels.items() if not key or key in names}
+    rows: list[Row] = []
+    for id, cells in content.rows:
+        if id in base:
+            pairs = zip(table.columns, cells, base[id], strict=True)
+            rows.append((id, [old if id in chosen and column in (None, "", name) else now for name, old, now in pairs]))
+        elif id in chosen and not column:
+            rows.append((id, cells))
+    present = dict(content.rows)
+    for at, row in enumerate(content.base):
+        if row[0] not in present and (column or row[0] not in chosen):
+            rows.insert(at, row)
+    if all(item["kind"] == "moved" for item in compare_rows(table, content.base, rows)):
+        raise BadRequest("that change has no such row or cell")
+    return replace(content, rows=rows)

@@ -69,7 +69,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         about="Makes the draft that takes a change back",
         handler=editing.undo_change,
-        request=requests.ChangeRequest,
+        request=requests.UndoRequest,
         ask="first",
     ),
     Endpoint(

@@ -1,4 +1,4 @@
-"""Reads the file of a table, and an upload that replaces its rows. Errors are sentences for the table's editor.
+"""Reads and writes the file of a table. Errors are sentences for the table's editor.
 
 A file that gets new rows keeps all else, so that version control sees a small difference."""
 
@@ -8,7 +8,7 @@ import codecs
 import io
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from itertools import zip_longest
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -17,19 +17,14 @@ from esb.config.sections.csv_file import CsvFile, FileForm
 from esb.config.tables.csv_cells import Mark
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.errors import DecodeError, EncodeError, OptionError
-from esb.message.csv_formulas import unguard_cell
 from esb.message.csv_reader import CsvDialect
-from esb.message.encoding_advice import is_plausible
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import table_extra, table_writer
-from esb.plugin.option_types import Encoding
 
 _MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 _SPECIAL: Final = frozenset('"\r\n')
 
 WORKBOOK_SUFFIX: Final = ".xlsx"
-_EXCEL_ENCODING: Final = "windows-1252"
-_SAVE_AGAIN: Final = 'save it as "CSV UTF-8" or as a workbook (.xlsx)'
 
 
 class _Line(NamedTuple):
@@ -68,9 +63,14 @@ def quote_cell(cell: str, delimiter: str, *, always: bool = False) -> str:
     return cell
 
 
-def _rewrite_text(own: CsvFile, rows: list[list[str]]) -> bytes:
+def encoding_of(own: CsvFile) -> tuple[bytes, str]:
+    """The byte order mark of a text file, and its encoding."""
     mark = next((mark for mark in _MARKS if own.data.startswith(mark)), b"")
-    encoding = _MARKS.get(mark) or str(own.form.encoding or "utf-8").removesuffix("-sig")
+    return mark, _MARKS.get(mark) or str(own.form.encoding or "utf-8").removesuffix("-sig")
+
+
+def _rewrite_text(own: CsvFile, rows: list[list[str]]) -> bytes:
+    mark, encoding = encoding_of(own)
     text = own.data[len(mark) :].decode(encoding)
     newline = _line_end(_split_lines(text)[0]) or "\n"
     last_mark = "\x1a" if text.endswith("\x1a") else ""
@@ -157,79 +157,19 @@ def refusing_as_decode_error() -> Iterator[None]:
         raise DecodeError(error.errors[0].message, code=error.code) from None
 
 
-def read_table(name: str, data: bytes, form: FileForm, mark: Mark = "", wanted: Sequence[str] = ()) -> CsvFile:
+def read_table(
+    name: str, data: bytes, form: FileForm, mark: Mark = "", wanted: Sequence[str] = (), *, max_rows: int | None = None
+) -> CsvFile:
     """Reads the content of a file as the configuration does. Raises DecodeError when a row would be lost."""
     diagnostics = Diagnostics(SourceMap())
     with refusing_as_decode_error():
-        file = CsvFile(Path(name), form, diagnostics, mark, wanted, data=data)
+        file = CsvFile(Path(name), form, diagnostics, mark, wanted, data=data, max_rows=max_rows)
     if diagnostics.problems:
         first = diagnostics.problems[0]
         raise DecodeError(f"line {first.line}: {first.message}; {first.hint}", code="M210", line=first.line)
     return file
 
 
-def read_upload(data: bytes, own: CsvFile) -> list[list[str]]:
-    """The rows of a CSV file or a workbook, with the cells in the order of the table `own`. Raises DecodeError."""
-    upload = _read_workbook(data, own) if data.startswith(b"PK\x03\x04") else _read_text(data, own)
-    places = _match_columns(upload.columns, own.columns)
-    rows = [[record.cells[at] for at in places] for record in upload.rows]
-    return rows if upload.is_workbook else [list(map(unguard_cell, row)) for row in rows]
-
-
-def _read_workbook(data: bytes, own: CsvFile) -> CsvFile:
-    """A copy of the table's own workbook has the table in its range; a download has it in the first cell."""
-    name = f"upload{WORKBOOK_SUFFIX}"
-    if own.form.sheet or own.form.range:
-        with suppress(DecodeError):
-            upload = read_table(name, data, own.form, own.decimal_mark)
-            _match_columns(upload.columns, own.columns)
-            return upload
-    for sheet in (own.form.sheet or sheet_name(own), ""):
-        try:
-            return read_table(name, data, FileForm(sheet=sheet), own.decimal_mark)
-        except DecodeError as error:
-            if error.code != "M891":
-                raise
-    wanted = own.form.sheet or sheet_name(own)
-    raise DecodeError(f'the workbook has several sheets: give the one with the table the name "{wanted}"', code="M891")
-
-
 def sheet_name(own: CsvFile) -> str:
     """The name of the sheet in a download."""
     return "".join(letter if letter.isalnum() else "_" for letter in Path(own.name).stem)[:31]
-
-
-def _read_text(data: bytes, own: CsvFile) -> CsvFile:
-    try:
-        return read_table("upload.csv", data, FileForm(), own.decimal_mark, own.columns)
-    except DecodeError as error:
-        if error.code != "M213":
-            raise
-    declared = str(own.form.encoding or "utf-8")
-    encoding = _EXCEL_ENCODING if declared.startswith("utf") and b"\0" not in data else declared
-    if not data.startswith(codecs.BOM_UTF8) and (encoding == declared or is_plausible(data, encoding)):
-        try:
-            return read_table("upload.csv", data, FileForm(encoding=Encoding(encoding)), own.decimal_mark, own.columns)
-        except DecodeError as error:
-            if error.code != "M213":
-                raise
-    raise DecodeError(f"the letters of the file cannot be read with certainty: {_SAVE_AGAIN}", code="M213")
-
-
-def _match_columns(given: Sequence[str], wanted: Sequence[str]) -> list[int]:
-    """The place of each wanted column among the given ones. Capitals count only where two names need them."""
-    exact = {unguard_cell(name): at for at, name in enumerate(given)}
-    folded = {name.casefold(): at for name, at in exact.items() if name not in wanted}
-    places = [exact[name] if name in exact else folded.pop(name.casefold(), -1) for name in wanted]
-    missing = [name for name, at in zip(wanted, places, strict=True) if at < 0]
-    unknown = [name for at, name in enumerate(given) if at not in places]
-    if missing or unknown:
-        faults = [f"lacks {_quote(missing)}"] if missing else []
-        faults += [f"has {_quote(unknown)}, which the table does not have"] if unknown else []
-        message = f"the first row {' and '.join(faults)}; it must name the columns {_quote(wanted)}"
-        raise DecodeError(message, code="M218")
-    return places
-
-
-def _quote(names: Sequence[str]) -> str:
-    return ", ".join(f'"{name[:40]}"' for name in names[:20])

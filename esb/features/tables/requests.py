@@ -69,6 +69,13 @@ class ChangeRequest(TableRequest):
     change: str
 
 
+class UndoRequest(ChangeRequest, total=False):
+    """With `key` only that row is taken back, with `column` only the cells of that column."""
+
+    key: str
+    column: str
+
+
 class ChangeAction(ChangeRequest, total=False):
     reason: str
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -24,18 +25,25 @@ from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, DecodeError, Problem
+from esb.features.tables import history
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.conflicts import find_conflicts
 from esb.features.tables.differences import compare_rows
-from esb.features.tables.draft import draft_json, open_draft, read_rows
+from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows
 from esb.features.tables.requests import ReviewRequest
-from esb.features.tables.responses import CellProblem, Review
+from esb.features.tables.responses import CellProblem, Review, RowChange
+from esb.features.tables.slips import find_slips, find_taken_back
 from esb.features.tables.table import Row, Table, is_blank
 from esb.features.tables.trial import open_version, running_replanner
 from esb.features.tables.views import describe_tables
 
+MAX_WARNINGS: Final = 100
+_AGE_OF_UPLOAD: Final = {
+    "merged": "the table was changed since this download; the draft has only the changes made in the workbook",
+    "outdated": "the workbook is of an older version that is no longer stored, and takes back every change since then",
+}
 MAX_NAMED: Final = 20
 """Messages that are named for each effect."""
 
@@ -56,6 +64,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     }  # fmt: skip
     if 2 * (removed := draft.counts["removed"]) > len(content.base):
         review["warnings"].append(_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
+    review["warnings"] += await _find_unmeant(control, table, draft, content, changes)
     if not changes and draft.replaces_file:
         review["warnings"].append(_of_table(table, "the running rows stay, and replace the other rows in the file"))
     if not (changes or draft.replaces_file) or review["errors"] or any(item["blocks"] for item in review["conflicts"]):
@@ -71,6 +80,17 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
         return {**review, "errors": await asyncio.to_thread(list, _at_cells(table, content.rows, data, error.problems))}
     review["warnings"].extend(await asyncio.to_thread(list, _at_cells(table, content.rows, data, warnings)))
     return {**review, "can_apply": not table.read_only}
+
+
+async def _find_unmeant(
+    control: ControlBus, table: Table, draft: Draft, content: DraftRows, changes: Sequence[RowChange]
+) -> list[CellProblem]:
+    """Warns of the changes that a spreadsheet, or the age of an upload, has made."""
+    may_take_back = draft.upload in ("outdated", "unknown")
+    past = await control.query(history.read_changes, table.name, history.MAX_CONTENTS) if may_take_back else []
+    found = chain(find_taken_back(table, changes, past), find_slips(table, content, changes))
+    notes = [_of_table(table, _AGE_OF_UPLOAD[draft.upload])] if draft.upload in _AGE_OF_UPLOAD else []
+    return [*notes, *await asyncio.to_thread(list, islice(found, MAX_WARNINGS))]
 
 
 def _of_table(table: Table, text: str) -> CellProblem:

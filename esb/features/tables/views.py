@@ -40,13 +40,15 @@ _DELIMITERS: Final = frozenset(",;\t|")
 """A spreadsheet may split at any of them, so a cell that contains one gets quotes."""
 
 
-def write_download(own: CsvFile, format: Format, rows: Sequence[Sequence[str]] | None = None) -> bytes:
+def write_download(
+    own: CsvFile, format: Format, rows: Sequence[Sequence[str]] | None = None, version: str = ""
+) -> bytes:
     """The table, or these rows under its header. No cell is run as a formula, and an upload of the result has the
-    same rows. Raises DecodeError."""
+    same rows. A workbook notes the `version` that the rows come from. Raises DecodeError."""
     rows = [record.cells for record in own.rows] if rows is None else rows
     if format == "xlsx":
         with refusing_as_decode_error():
-            return bytes(table_writer(WORKBOOK_SUFFIX).write_table(sheet_name(own), own.columns, rows))
+            return bytes(table_writer(WORKBOOK_SUFFIX).write_table(sheet_name(own), own.columns, rows, version))
     delimiter = own.delimiter if own.delimiter in _DELIMITERS else ","
     lines = [
         delimiter.join([quote_cell(guard_cell(cell), ",", always=not _DELIMITERS.isdisjoint(cell)) for cell in row])
@@ -157,7 +159,8 @@ async def download_table(control: ControlBus, request: DownloadRequest) -> Downl
     format, is_file = request.get("format", "csv"), bool(table.uses[0].file)
     if format != "file":
         name, media = f"{Path(table.name).stem if is_file else table.name}.{format}", MEDIA_TYPES[format]
-        data = await asyncio.to_thread(write_download, table.file, format, [cells for _, cells in content.rows])
+        rows, version = [cells for _, cells in content.rows], table.version if draft is None else draft.base
+        data = await asyncio.to_thread(write_download, table.file, format, rows, version)
     elif is_file:
         name, media = table.name, "application/octet-stream"
         data = table.content if draft is None else await asyncio.to_thread(table.write, content.rows)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from io import BytesIO
+from itertools import islice
 from typing import Any, Final
 from zipfile import ZipFile, ZipInfo
 from zoneinfo import ZoneInfo
@@ -43,7 +44,9 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     return nullcontext(XlsxCodec(options, ZoneInfo(context.time_zone), context.waiting, rules))
 
 
-def read_table(content: bytes, sheet: str, cells: str, max_size: int) -> Iterator[tuple[int, list[Any]]]:
+def read_table(
+    content: bytes, sheet: str, cells: str, max_size: int, max_rows: int | None = None
+) -> Iterator[tuple[int, list[Any]]]:
     """Yields the header and the rows of a table of the configuration, each with its line. Raises DecodeError, and
     OptionError for a wrong name of the sheet or range of cells."""
     from esb_plugins.formats.xlsx.codec import limited_rows
@@ -52,7 +55,7 @@ def read_table(content: bytes, sheet: str, cells: str, max_size: int) -> Iterato
     options = Options(sheet=sheet, range=cells)
     check_options(options)
     with open_table(content, options) as table:
-        rows = list(limited_rows(table, max_size))
+        rows = list(islice(limited_rows(table, max_size), max_rows))
     yield table.header_line, list(table.names.values())
     for row in rows:
         if row.error is not None:

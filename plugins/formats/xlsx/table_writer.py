@@ -35,14 +35,25 @@ _FORMULA: Final = re.compile(r"<(?:\w+:)?f[\s/>]")
 _NUMBER: Final = re.compile(r"(?!-0$)-?(?:0|[1-9][0-9]*)(?:\.[0-9]*[1-9])?")
 _ESCAPED: Final = re.compile(r"[\0-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4})")
 _CALCULATION: Final = re.compile(rb"(<(?:\w+:)?calcPr\b)(?![^>]*fullCalcOnLoad)")
+_PROPERTIES: Final = "docProps/core.xml"
+_VERSION: Final = re.compile(rb"esb-table-([0-9a-f]{32})")
 _Cell = tuple[str, str]
 """The attributes of a cell without its address, and its content."""
 _EMPTY: Final[_Cell] = ("", "")
 
 
-def write_table(sheet: str, columns: Sequence[str], rows: Rows) -> bytes:
-    """A new workbook in which every cell is a text. Raises EncodeError."""
-    return SheetWriter(sheet, None).write(columns, rows)
+def write_table(sheet: str, columns: Sequence[str], rows: Rows, version: str = "") -> bytes:
+    """A new workbook in which every cell is a text. The version is among its keywords, which spreadsheets keep. Raises
+    EncodeError."""
+    return SheetWriter(sheet, None, version and f"esb-table-{version}").write(columns, rows)
+
+
+def read_version(content: bytes) -> str:
+    """The version that `write_table` has noted; "" when there is none. Raises DecodeError."""
+    with refusing_damage():
+        archive = Archive(BytesIO(content))
+        found = _VERSION.search(next(archive.chunks(_PROPERTIES), b"")) if _PROPERTIES in archive else None
+    return "" if found is None else found[1].decode()
 
 
 def rewrite_table(content: bytes, sheet: str, cells: str, old: Rows, new: Rows, mark: str) -> bytes:

@@ -34,10 +34,10 @@ _MAX_WIDTH: Final = 60
 class SheetWriter:
     """Writes one workbook with one sheet. Times with an offset are written as the clock of `zone` shows them."""
 
-    def __init__(self, sheet: str, zone: tzinfo | None) -> None:
+    def __init__(self, sheet: str, zone: tzinfo | None, keywords: str = "") -> None:
         self._file = BytesIO()
         self._book = Workbook(self._file, {"in_memory": True})
-        self._book.set_properties({"created": _CREATED})
+        self._book.set_properties({"created": _CREATED, "keywords": keywords})
         self._sheet = self._book.add_worksheet(sheet or None)
         self._zone = zone
         self._formats: dict[str, Any] = {}

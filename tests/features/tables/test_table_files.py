@@ -10,7 +10,8 @@ import xlsxwriter
 
 from esb.config.sections.csv_file import FileForm
 from esb.errors import DecodeError
-from esb.features.tables.files import read_table, read_upload, rewrite_table
+from esb.features.tables.files import read_table, rewrite_table
+from esb.features.tables.uploads import open_upload, rows_of_upload
 from esb.features.tables.views import write_download
 
 ODD = [
@@ -30,6 +31,10 @@ ODD = [
     "ß",
 ]
 ODD_ROWS = [[f"k{at}", cell] for at, cell in enumerate([*ODD, "_x0041_", ""])]
+
+
+def read_upload(data, own):
+    return rows_of_upload(open_upload(data, own), own)
 
 
 def table(data=b"code;city\n1;Bonn\n", **form):

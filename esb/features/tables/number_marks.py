@@ -1,0 +1,84 @@
+"""Numbers in an upload have the decimal mark of its author, which may be another than the table's. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from esb.config.sections.csv_file import CsvFile
+from esb.config.tables.csv_cells import Mark, cell_number
+from esb.errors import DecodeError
+from esb.features.tables.table import Cells, Table
+
+UNCLEAR_NUMBER: Final = re.compile(r"(?<![\w.,])[1-9][0-9]{0,2}[.,][0-9]{3}(?![\w.,])")
+"""1.250 has thousands in some countries, and a fraction in others."""
+_COMPARED: Final = re.compile(r"[<>]=?\s*(\S+)")
+_MARKS: Final[tuple[Mark, ...]] = (",", ".")
+
+
+def number_columns(table: Table) -> tuple[set[int], set[int]]:
+    """The places of the columns that have a number, and of those that have conditions."""
+    conditions = {name for use in table.uses for name in use.options.get("when", ())}
+    types = [item for use in table.uses for item in use.options.get("types", {}).items()]
+    numbers = {name for name, kind in types if kind in ("int", "decimal")} - conditions
+    places = {name: at for at, name in enumerate(table.columns)}
+    return {places[name] for name in numbers if name in places}, {places[name] for name in conditions if name in places}
+
+
+def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> list[Cells]:
+    """The rows with their numbers as the table writes them. Raises DecodeError for a number that is not clear."""
+    numbers, conditions = number_columns(table)
+    own: Mark = table.file.decimal_mark or "."
+    if upload.is_workbook:
+        return _changed(rows, numbers, lambda text: _clear(table, text) if upload.is_number_cell(text) else text)
+    mark = _mark_of_upload(table, upload, list(_numbers_in(rows, numbers, conditions)))
+    if mark == own:
+        return rows
+    for at in conditions if mark else (*numbers, *conditions):
+        known = {cells[at] for _, cells in table.rows}
+        for number, cells in enumerate(rows, 1):
+            if cells[at] not in known and (found := UNCLEAR_NUMBER.search(cells[at])):
+                place = f"row {number}, {table.columns[at]}"
+                advice = f"write it without a mark for thousands, and a fraction as 1{own}25 or 1{own}2500"
+                message = (
+                    f"{place}: {found[0]} is not clear, since the file may have another decimal mark than the table"
+                )
+                raise DecodeError(f"{message}; {advice}", code="M210")
+    return _changed(rows, numbers, lambda text: _convert(table, text, mark)) if mark else rows
+
+
+def _numbers_in(rows: Sequence[Cells], numbers: set[int], conditions: set[int]) -> Iterator[str]:
+    yield from {cells[at].strip() for cells in rows for at in numbers}
+    yield from {found for cells in rows for at in conditions for found in _COMPARED.findall(cells[at])}
+
+
+def _mark_of_upload(table: Table, upload: CsvFile, texts: Sequence[str]) -> Mark:
+    """The mark that the numbers prove, or else the one that the delimiter suggests; "" when it is not known."""
+    marked = [text for text in texts if "," in text or "." in text]
+    fitting = ([mark for mark in _MARKS if cell_number(text, mark) is not None] for text in marked)
+    proven = {marks[0] for marks in fitting if len(marks) == 1}
+    if proven:
+        return proven.pop() if len(proven) == 1 else ""
+    if upload.delimiter == table.file.delimiter and not table.file.is_workbook:
+        return table.file.decimal_mark or "."
+    return "." if upload.delimiter == "," else ""
+
+
+def _changed(rows: list[Cells], columns: set[int], change: Callable[[str], str]) -> list[Cells]:
+    return (
+        [[change(cell) if at in columns else cell for at, cell in enumerate(cells)] for cells in rows]
+        if columns
+        else rows
+    )
+
+
+def _convert(table: Table, text: str, mark: Mark) -> str:
+    number = cell_number(text.strip(), mark) if "," in text or "." in text else None
+    return text if number is None else _clear(table, f"{number:f}".replace(".", table.file.decimal_mark or "."))
+
+
+def _clear(table: Table, text: str) -> str:
+    """A table with semicolons and no `decimal` refuses 1.234, but not 1.2340."""
+    is_unclear = table.file.mark_of_keys == "?" and UNCLEAR_NUMBER.fullmatch(text.lstrip("-"))
+    return f"{text}0" if is_unclear else text

@@ -1,0 +1,119 @@
+"""Reads an upload that replaces the rows of a table, as its author meant it. Errors are sentences for the editor."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from esb.config.sections.csv_file import CsvFile, FileForm
+from esb.errors import DecodeError
+from esb.features.tables.files import WORKBOOK_SUFFIX, read_table, refusing_as_decode_error, sheet_name
+from esb.message.csv_formulas import unguard_cell
+from esb.message.encoding_advice import is_plausible
+from esb.plugin.on_demand import table_writer
+from esb.plugin.option_types import Encoding
+
+MAX_ROWS: Final = 200_000
+MAX_TITLE_LINES: Final = 10
+_EXCEL_ENCODING: Final = "windows-1252"
+_SAVE_AGAIN: Final = 'save it as "CSV UTF-8" or as a workbook (.xlsx)'
+_WORKBOOK_MARK: Final = b"PK\x03\x04"
+
+
+def open_upload(data: bytes, own: CsvFile) -> CsvFile:
+    """A CSV file or a workbook for the table `own`. Reading stops behind `MAX_ROWS`. Raises DecodeError."""
+    upload = (
+        _read_workbook(data, own) if data.startswith(_WORKBOOK_MARK) else _read_text(_without_title(data, own), own)
+    )
+    if len(upload.rows) > MAX_ROWS:
+        raise DecodeError(f"a draft has at most {MAX_ROWS:,} rows; change a larger table in its file", code="M215")
+    return upload
+
+
+def rows_of_upload(upload: CsvFile, own: CsvFile) -> list[list[str]]:
+    """The rows with their cells in the order of the table `own`. Raises DecodeError."""
+    places = _match_columns(upload.columns, own.columns)
+    rows = [[record.cells[at] for at in places] for record in upload.rows]
+    return rows if upload.is_workbook else [list(map(unguard_cell, row)) for row in rows]
+
+
+def version_of_upload(upload: CsvFile, own: CsvFile) -> str:
+    """The version of the table from which a workbook was downloaded; "" when that is not known. The table's own file
+    may once have been a download, so its note does not count."""
+    if not upload.is_workbook:
+        return ""
+    with refusing_as_decode_error():
+        read_version = table_writer(WORKBOOK_SUFFIX).read_version
+        version = str(read_version(upload.data))
+        return "" if own.is_workbook and version == read_version(own.data) else version
+
+
+def _read(name: str, data: bytes, form: FileForm, own: CsvFile) -> CsvFile:
+    return read_table(name, data, form, own.decimal_mark, own.columns, max_rows=MAX_ROWS + 1)
+
+
+def _without_title(data: bytes, own: CsvFile) -> bytes:
+    """Empties the lines above the one with the names of all columns, so that the others keep their numbers."""
+    lines = data[:65_536].splitlines(keepends=True)[: MAX_TITLE_LINES + 1]
+    for at, line in enumerate(lines):
+        texts = [line.decode(encoding, "replace").casefold() for encoding in ("utf-8", _EXCEL_ENCODING)]
+        if any(all(name.casefold() in text for name in own.columns) for text in texts):
+            mark = codecs.BOM_UTF8 if at and data.startswith(codecs.BOM_UTF8) else b""
+            return mark + b"\n" * at + data[sum(map(len, lines[:at])) :] if len(own.columns) > 1 else data
+    return data
+
+
+def _read_workbook(data: bytes, own: CsvFile) -> CsvFile:
+    """A copy of the table's own workbook has the table in its range; a download has it in the first cell."""
+    name = f"upload{WORKBOOK_SUFFIX}"
+    if own.form.sheet or own.form.range:
+        with suppress(DecodeError):
+            upload = _read(name, data, own.form, own)
+            _match_columns(upload.columns, own.columns)
+            return upload
+    for sheet in (own.form.sheet or sheet_name(own), ""):
+        try:
+            return _read(name, data, FileForm(sheet=sheet), own)
+        except DecodeError as error:
+            if error.code != "M891":
+                raise
+    wanted = own.form.sheet or sheet_name(own)
+    raise DecodeError(f'the workbook has several sheets: give the one with the table the name "{wanted}"', code="M891")
+
+
+def _read_text(data: bytes, own: CsvFile) -> CsvFile:
+    try:
+        return _read("upload.csv", data, FileForm(), own)
+    except DecodeError as error:
+        if error.code != "M213":
+            raise
+    declared = str(own.form.encoding or "utf-8")
+    encoding = _EXCEL_ENCODING if declared.startswith("utf") and b"\0" not in data else declared
+    if not data.startswith(codecs.BOM_UTF8) and (encoding == declared or is_plausible(data, encoding)):
+        try:
+            return _read("upload.csv", data, FileForm(encoding=Encoding(encoding)), own)
+        except DecodeError as error:
+            if error.code != "M213":
+                raise
+    raise DecodeError(f"the letters of the file cannot be read with certainty: {_SAVE_AGAIN}", code="M213")
+
+
+def _match_columns(given: Sequence[str], wanted: Sequence[str]) -> list[int]:
+    """The place of each wanted column among the given ones. Capitals count only where two names need them."""
+    exact = {unguard_cell(name): at for at, name in enumerate(given)}
+    folded = {name.casefold(): at for name, at in exact.items() if name not in wanted}
+    places = [exact[name] if name in exact else folded.pop(name.casefold(), -1) for name in wanted]
+    missing = [name for name, at in zip(wanted, places, strict=True) if at < 0]
+    unknown = [name for at, name in enumerate(given) if at not in places]
+    if missing or unknown:
+        faults = [f"lacks {_quote(missing)}"] if missing else []
+        faults += [f"has {_quote(unknown)}, which the table does not have"] if unknown else []
+        message = f"the first row {' and '.join(faults)}; it must name the columns {_quote(wanted)}"
+        raise DecodeError(message, code="M218")
+    return places
+
+
+def _quote(names: Sequence[str]) -> str:
+    return ", ".join(f'"{name[:40]}"' for name in names[:20])
