@@ -43,6 +43,7 @@ _DELIMITERS: Final = (";", "\t", "|", ",")
 
 _WIDE_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEADER_BYTES: Final = 65_536
+_CHUNK_BYTES: Final = 1_000_000
 
 
 def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result: bool = False) -> None:
@@ -183,7 +184,9 @@ class CsvFile:
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
         # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
-        for record in CsvReader(list(as_declared([data], "utf-8")), self._dialect):
+        text = b"".join(as_declared([data], "utf-8"))
+        chunks = (text[at : at + _CHUNK_BYTES] for at in range(0, len(text), _CHUNK_BYTES))
+        for record in CsvReader(chunks, self._dialect) if self._max_rows else list(CsvReader([text], self._dialect)):
             if len(self.rows) == self._max_rows or (self._max_rows and self._error_count):
                 break
             if record.fault:
