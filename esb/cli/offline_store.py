@@ -107,7 +107,7 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
     try:
         if path == "/backup" and _is_older(config.data_folder):
             return _back_up_unchanged(config.data_folder, parse_folder(request))
-        if _only_looks(endpoint, request) and not _is_older(config.data_folder):
+        if _only_reads(endpoint, request) and not _is_older(config.data_folder):
             with open_view_access(config.data_folder, SystemClock().now()) as access:
                 return await endpoint.handler(ControlBus(config, access, None), request)
         async with open_store(config.data_folder, clock=SystemClock()) as store:
@@ -117,7 +117,7 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
         raise ConnectionError(str(error)) from error
 
 
-def _only_looks(endpoint: Endpoint, request: Mapping[str, Any]) -> bool:
+def _only_reads(endpoint: Endpoint, request: Mapping[str, Any]) -> bool:
     return endpoint.method == "GET" or endpoint.path in LOOKING_PATHS or bool(request.get("dry_run"))
 
 

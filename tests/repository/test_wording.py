@@ -43,6 +43,8 @@ FILES_WITH_TABLES = (
     "esb/config/tools/reference.py",
     "esb/plugin/on_demand.py",
     "esb/engine/store/encryption/",
+    "esb/features/erasure/store/full_search.py",
+    "esb/features/erasure/store/mentions.py",
     "esb/features/encryption/conversion.py",
     "esb/admin/store/message_search.py",
     "esb/engine/store/sqlite/",

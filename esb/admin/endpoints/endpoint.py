@@ -135,7 +135,7 @@ def _require(item: Parameter) -> bool:
 
 
 _TYPES: Mapping[str, type] = {"string": str, "boolean": bool, "array": list, "object": dict}
-_BASE64 = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
+_BASE64 = re.compile(r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 
 
 def _check_value(item: Parameter, value: Any) -> Any:

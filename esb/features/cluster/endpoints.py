@@ -13,8 +13,6 @@ from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName,
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
-from esb.features.cluster.losses import describe_loss
-from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.features.cluster.status import find_membership, find_node
 
 if TYPE_CHECKING:
@@ -94,6 +92,9 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
 
 
 async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
+    from esb.features.cluster.losses import describe_loss
+    from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
+
     node, mark = find_node(control.bus), None
     if node is not None and node.broker.connected:
         with suppress(MarkUnavailable):

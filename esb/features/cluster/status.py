@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import LossJson, ProblemJson
 from esb.engine.bus import Bus
-from esb.features.cluster.losses import read_losses
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import NodeStatus
@@ -53,7 +52,9 @@ async def mark_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_losses(control: ControlBus) -> list[LossJson]:
-    """What was lost with the forgotten nodes."""
+    """The losses of the forgotten nodes."""
+    from esb.features.cluster.losses import read_losses
+
     return await control.query(read_losses)
 
 

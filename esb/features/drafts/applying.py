@@ -63,7 +63,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
-    approver, action = action.actor, replace(action, actor=_name_people(draft, action), why=reason)
+    approver, action = action.actor, replace(action, actor=_name_actors(draft, action), why=reason)
     written = replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1)
     created = select_missing(bus.config.folder, draft.files)
     await save_draft(control, replace(written, created=created, action=action, approver=approver))
@@ -80,7 +80,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     }
 
 
-def _name_people(draft: Draft, action: OperatorAction) -> str:
+def _name_actors(draft: Draft, action: OperatorAction) -> str:
     is_approved = draft.template and draft.author != action.actor and action.what != BREAK_GLASS
     return name_both([draft.author], action.actor) if is_approved else action.actor
 

@@ -63,7 +63,7 @@ def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[
 
 
 def asking_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
-    """Those of the messages that wait at a step with requests, with the answers of the steps before it, in order."""
+    """The messages among these that wait at a step with requests, with the answers of earlier steps, in order."""
     found = map(_TO_PLAN.read, reversed(db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall()))
     asking = [row for row in found if Stage.parse(row.stage).kind == "remote"]
     answers = read_answers(db, [row.id for row in asking], only_earlier=True)

@@ -31,7 +31,7 @@ def find_successors(db: sqlite3.Connection, rows: Collection[int]) -> set[int]:
 def find_mentions(
     db: sqlite3.Connection, subject: Subject, rows: Collection[int], find_hold: Callable[[int, str], str]
 ) -> Iterator[tuple[int, bool]]:
-    """Those of these messages that have the value in a header or a source field, each with whether it must stay as it
+    """The messages among these with the value in a header or a source field, each with whether it must stay as it
     is for now: its route or its target may still need the field."""
     for row in rows:
         for route, headers, source, is_open in db.execute(_FIELDS, (row,)).fetchall():

@@ -97,7 +97,7 @@ def test_any_bytes_come_back_from_a_text_without_line_breaks(data: bytes) -> Non
     assert (to_bytes(text), set(text) & set("\0\r\n")) == (data, set())
 
 
-def test_a_text_that_only_looks_encoded_is_written_as_it_is() -> None:
+def test_a_text_that_only_reads_encoded_is_written_as_it_is() -> None:
     texts = ["base64:YWJj", "base64:?", "base64:ä"]
     assert list(map(key_bytes, texts)) == [text.encode() for text in texts]
 
