@@ -183,7 +183,13 @@ async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
     as a broken house rule, may be about any route."""
     if "errors" in response:
         return {"errors": ["the configuration on disk has errors; esb check shows them"]}
-    return {**_only(response, *_PLAN_FIELDS), **({"targets": []} if "targets" in response else {})}
+    notes = [
+        item
+        if "target" not in item or limit.shows_target(item["target"])
+        else {**_only(item, "route", "is_serious"), "text": "reads where the target of another route writes"}
+        for item in response.get("notes", ())
+    ]
+    return {**_only(response, *_PLAN_FIELDS), **({"targets": [], "notes": notes} if "targets" in response else {})}
 
 
 async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Iterator
 from errno import EADDRINUSE
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from esb.clock import SystemClock
 from esb.config.lint.feedback import Readers
@@ -29,9 +29,12 @@ _MAX_NOTE_CHARS: Final = 300
 
 
 class RouteNote(TypedDict):
+    """`target` is the one that writes where the route reads."""
+
     route: str
     text: str
     is_serious: bool
+    target: NotRequired[str]
 
 
 def list_new_sources(before: Config, after: Config) -> list[tuple[str, SourceSpec]]:
@@ -81,16 +84,16 @@ async def describe_new_routes(before: Config, after: Config, registry: Registry,
         found.append((route, f"reads from {source.component.name}: {describe_value(source.main_value)}", False))
         found += [(route, *note) for note in _check_folders(after, source, made)]
         found += [(route, text, True) for text in _check_ports(before, after, source)]
-    found += [(route, text, True) for route, text in _check_overlaps(after, sources)]
     async with BusServices(after, registry, SystemClock()) as services:
         services.environment = build_environment(after, registry)
         for route, spec in (*sources, *_list_new_targets(before, after)):
             remotes = [item for item in remotes_of(spec, services.context) if item.host]
             found += [(route, *_check_remote(after, item)) for item in remotes]
-    return [
+    notes: list[RouteNote] = [
         {"route": route, "text": one_line(mask_login(mask.text(text)), _MAX_NOTE_CHARS), "is_serious": is_serious}
         for route, text, is_serious in dict.fromkeys(found)
     ]
+    return [*notes, *_check_overlaps(after, sources)]
 
 
 def _list_new_targets(before: Config, after: Config) -> Iterator[tuple[str, ComponentSpec]]:
@@ -110,13 +113,14 @@ def _check_folders(config: Config, source: SourceSpec, made: list[Path]) -> Iter
             yield f"will be down: the folder {name} is missing or not readable", True
 
 
-def _check_overlaps(config: Config, sources: list[tuple[str, SourceSpec]]) -> Iterator[tuple[str, str]]:
+def _check_overlaps(config: Config, sources: list[tuple[str, SourceSpec]]) -> Iterator[RouteNote]:
     readers = Readers(config, sources)
     routes_of_folder = [(folder, route) for route, source in sources for folder in _list_folders(config, source)]
     for name, target in config.targets.items():
         written = _list_folders(config, target)
-        for route in (*readers.of(target), *(route for folder, route in routes_of_folder if folder in written)):
-            yield route, f"reads where the target {name} writes, and may take messages that are meant for others"
+        text = f"reads where the target {name} writes, and may take messages that are meant for others"
+        for route in sorted({*readers.of(target), *(route for folder, route in routes_of_folder if folder in written)}):
+            yield {"route": route, "text": text, "is_serious": True, "target": name}
 
 
 def _list_ports(config: Config, source: SourceSpec) -> list[str]:

@@ -308,9 +308,18 @@ async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -
         values |= {"changes": [], "version": "0", "reason": "test"}
         for endpoint in (item for item in list_endpoints() if item.needed_role == "editor"):
             status, answer = await ask(bus, "all", endpoint, values)
-            is_list = endpoint.path in ("/tables", "/drafts")
+            is_list = endpoint.path in ("/tables", "/drafts", "/drafts/routes")
             assert (status == 200, status < 500, OTHER in answer) == (is_list, True, False), (endpoint.path, answer)
             assert not is_list or not re.search(f"wages|{draft['draft']}", answer)
+
+
+async def test_a_plan_warns_of_an_own_source_on_the_folder_of_another_route_without_its_name(tmp_path: Path) -> None:
+    text = CONFIG + '[target.wages]\nfile = "wages"\n'
+    async with open_page_bus(tmp_path, text) as bus:
+        own = text.replace('{ memory = "shop" }', '{ file = "wages" }')
+        write_config(tmp_path, own, {})
+        plan = await (await bus.client.get("/plan", headers=bearer("apply"))).text()
+        assert own != text and "reads where the target of another route writes" in plan and "target wages" not in plan
 
 
 async def test_an_own_change_does_not_start_the_canary_of_another_route(tmp_path: Path) -> None:
