@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -101,6 +103,26 @@ class PluginReference(str):
     read: Callable[[], str]
 
 
+STORED_BODY: Final = "a stored body"
+_PROTECTED_USES: ContextVar[set[str] | None] = ContextVar("protected_uses", default=None)
+
+
+@contextmanager
+def noting_protected_uses() -> Iterator[set[str]]:
+    """Collects `secret:NAME` for each secret that the block reads, and `STORED_BODY` when it asks for one."""
+    used: set[str] = set()
+    token = _PROTECTED_USES.set(used)
+    try:
+        yield used
+    finally:
+        _PROTECTED_USES.reset(token)
+
+
+def note_protected_use(name: str) -> None:
+    if (used := _PROTECTED_USES.get()) is not None:
+        used.add(name)
+
+
 class Secrets:
     """`[secrets]`: names to `env:VAR`, `file:PATH` (relative to `folder`), `credential:NAME` (systemd), or the
     scheme of a plugin."""
@@ -120,6 +142,7 @@ class Secrets:
         """The current value of `secret:NAME` without blank lines at its ends; a changed file is read again. Raises
         SecretMissing, also for an empty value."""
         name = reference.removeprefix("secret:")
+        note_protected_use(f"secret:{name}")
         location = self._references.get(name)
         if location is None:
             raise SecretMissing(f'no secret named "{name}" under [secrets]')

@@ -33,7 +33,7 @@ class ControlBus:
         self.query = access.query
         self.accepted = AcceptedCounter()
         self.edit_lock = asyncio.Lock()
-        self._routers: dict[tuple[str, str], Router | None] = {}
+        self._routers: dict[tuple[str, str], tuple[Router | None, bool]] = {}
         self._loaded: dict[str, LoadedConfig] = {}
         self._remembered: tuple[Config, dict[str, Any]] = (config, {})
 

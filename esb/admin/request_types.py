@@ -156,6 +156,10 @@ class PastedMessage(TypedDict):
     name: NotRequired[str]
 
 
+class PlaygroundRequest(PastedMessage, Withholding, OnBehalf):
+    pass
+
+
 class InjectRequest(PastedMessage, Withholding, total=False):
     actor: str
 

@@ -639,6 +639,7 @@ class TopicSpec(Struct, frozen=True, forbid_unknown_fields=True):
     keep: Duration = Duration(7 * 86400)
     contract: str | None = None
     partition_by: Template | None = None
+    shared: bool | None = None
 
 
 class TemplateParameter(Struct, frozen=True, forbid_unknown_fields=True):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import Struct, to_builtins
 
 from esb.config.contracts.waivers import Waiver
+from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.lint.contract_shape import Shape, read_shape
 from esb.config.model import Config
 from esb.dry_run.field_findings import join_paths, leaf_paths
@@ -126,12 +127,27 @@ class ExplainWriter(PlanListener):
             self.lines.append(ExplainLine("map", "never set", join_paths(unset)))
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        add = self._choose_case_writer(route)
         for index in range(len(route.cases)):
-            self._add_case(route, scope, index, taken=index in taken)
+            add(route, scope, index, taken=index in taken)
 
     def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
+        add = self._choose_case_writer(route)
         for index in range(failed + 1):
-            self._add_case(route, scope, index, failed=index == failed)
+            add(route, scope, index, failed=index == failed)
+
+    def _choose_case_writer(self, route: CompiledRoute) -> Callable[..., None]:
+        on = find_hidden_comparison(self._config, route.spec.name)
+        return self._add_hidden_row if on is not None and self._mask.hidden_field_in(on) else self._add_case
+
+    def _add_hidden_row(
+        self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False
+    ) -> None:
+        """Adds the line of a row whose key is a hidden value."""
+        if route.router.programs[index] is None:
+            self._add_case(route, scope, index, taken=taken)
+        else:
+            self.lines.append(ExplainLine("case", name_row(index), str(taken).lower(), taken, failed))
 
     def _add_case(
         self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False

@@ -247,6 +247,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "`tenant`",
         "`Tenant` and `correlation-id`",
     ),
+    "shared_topics": Difference(
+        "Brokers",
+        "the events of a topic without `shared`, in a bus with `encrypt` and a `broker`",
+        "go to the broker in clear, with a warning",
+        "stay in the bus; other buses get them only with `shared = true`",
+    ),
     "jms_names": Difference(
         "Brokers",
         "esb's own headers at a `stomp` target",

@@ -114,6 +114,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     """Findings of the source, which the journey shows. They must not have values of the message."""
     problem: Problem | None = None
     """A fault that the source has found, such as a transfer that broke off. The message is invalid: no step runs."""
+    only_repeat: bool = False
+    """Nothing is stored: the repeat of an idempotency key gets its first response, any other message `Busy`."""
 
     claim: str | UnsetType | None = UNSET
     _claim: ClassVar[object]

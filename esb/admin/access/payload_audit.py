@@ -6,9 +6,12 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from esb.admin.access.message_excerpts import list_example_ids
+from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.refusal_journal import WriteAction
 from esb.admin.access.rights import Principal
 from esb.admin.endpoints import Endpoint
+from esb.admin.serializers import to_plain
 from esb.clock import Clock
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, EsbError
@@ -16,8 +19,10 @@ from esb.errors import Busy, EsbError
 log = logging.getLogger("esb.admin")
 
 VIEW_ACTION: Final = "view payloads"
+EXAMPLES_ACTION: Final = "view keys"
 REPEAT_S: Final = 600.0
-"""Live pages repeat their requests, so an equal view is recorded only once in this time."""
+"""Live pages repeat their requests, so an equal view is recorded only once in this time. A POST is recorded each
+time: its result depends on its body, which no record has."""
 MAX_NAMED_IDS: Final = 100
 _SUBJECT_PARAMETERS: Final = ("route", "target", "name")
 
@@ -28,23 +33,50 @@ class PayloadAudit:
     def __init__(self, write: WriteAction, clock: Clock) -> None:
         self._write = write
         self._clock = clock
-        self._recorded: dict[tuple[str, str], float] = {}
+        self._recorded: dict[tuple[str, str, str], float] = {}
 
     async def record(self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any) -> None:
         """Records a response with payloads. Raises Busy when it must not be shown for lack of a record. The admin key
         and the socket are then only logged: an operator must be able to inspect a bus with a full disk."""
-        if not (caller.is_remote or caller.account) or not has_payloads(endpoint, parameters, response):
+        if has_payloads(endpoint, parameters, response):
+            await self._record(caller, endpoint, VIEW_ACTION, describe_view(endpoint, parameters, response))
+
+    async def record_reasons(
+        self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any
+    ) -> Any:
+        """Records a user's view of the values that reasons quote, in a response without other payloads. Returns the
+        response, and without a record one without these values: a status is needed most when the store fails."""
+        if not caller.name or has_payloads(endpoint, parameters, response):
+            return response
+        plain = to_plain(response)
+        if (hidden := hide_in_reasons(plain)) != plain:
+            try:
+                await self._record(caller, endpoint, VIEW_ACTION, describe_view(endpoint, parameters, plain))
+            except Busy:
+                return hidden
+        return response
+
+    async def record_examples(
+        self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any
+    ) -> None:
+        """Records the messages whose business keys or missing values a response shows. Raises Busy as `record` does."""
+        if ids := list(dict.fromkeys(list_example_ids(response, endpoint.example_fields))):
+            subjects = [f"{name} {parameters[name]}" for name in ("table", "draft") if parameters.get(name)]
+            await self._record(caller, endpoint, EXAMPLES_ACTION, " ".join([endpoint.path, *subjects, *list_ids(ids)]))
+
+    async def _record(self, caller: Principal, endpoint: Endpoint, what: str, object: str) -> None:
+        if not (caller.is_remote or caller.account):
             return
-        view, now = (caller.actor, describe_view(endpoint, parameters, response)), self._clock.now()
+        view, now = (caller.actor, what, object), self._clock.now()
         self._recorded = {known: at for known, at in self._recorded.items() if now - at < REPEAT_S}
-        if view in self._recorded:
+        if view in self._recorded and endpoint.method == "GET":
             return
         try:
-            await self._write(OperatorAction(what=VIEW_ACTION, actor=caller.actor), view[1])
+            await self._write(OperatorAction(what=what, actor=caller.actor), object)
         except EsbError as error:
             if caller.name:
                 raise Busy(f"payloads are not shown, because the view cannot be recorded: {error}") from error
-            log.warning("%r views %r without a record: %s", *view, error)
+            log.warning("%r views %r without a record: %s", caller.actor, object, error)
         else:
             self._recorded[view] = now
 
@@ -57,12 +89,12 @@ def has_payloads(endpoint: Endpoint, parameters: Mapping[str, Any], response: An
 
 
 def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: Mapping[str, Any]) -> str:
-    """The object of a record: the path of the request, and the ids of the items that the response lists."""
+    """The object of a record: the path of the request, the secrets that were used, and the ids of the listed items."""
     subjects = [f"{name} {parameters[name]}" for name in _SUBJECT_PARAMETERS if parameters.get(name)]
     rows = [row for value in response.values() if isinstance(value, list) for row in value if isinstance(row, Mapping)]
     lists_items = "id" not in parameters and "log" not in response  # the ids of log lines name no message
     ids = list(dict.fromkeys(str(row["id"]) for row in rows if "id" in row)) if lists_items else []
-    return " ".join([endpoint.path.format_map(parameters), *subjects, *list_ids(ids)])
+    return " ".join([endpoint.path.format_map(parameters), *subjects, *response.get("protected", ()), *list_ids(ids)])
 
 
 def list_ids(ids: Sequence[str]) -> list[str]:

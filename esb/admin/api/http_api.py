@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from prometheus_client import Counter
 
 from esb.admin.access.logins import LoginCheck
+from esb.admin.access.message_excerpts import limit_examples
 from esb.admin.access.payload_audit import PayloadAudit
 from esb.admin.access.providers import Accounts, Answer, Question, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
@@ -209,6 +210,12 @@ class AdminApi:
         is_shown = shows_payloads(caller, allowed, response)
         if status == 200 and is_shown:
             await self._audit.record(caller, endpoint, allowed, response)
+            response = await self._audit.record_reasons(caller, endpoint, allowed, response)
+        elif status == 200 and endpoint.example_fields:
+            response = to_plain(response)
+            if not caller.has_role("viewer"):
+                response = limit_examples(response, endpoint.example_fields)
+            await self._audit.record_examples(caller, endpoint, allowed, response)
         return status, response if is_shown else hide_in_reasons(to_plain(response))
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:

@@ -20,6 +20,7 @@ from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_limit
 from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
+from esb.config.hidden_rows import hide_rows
 from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
@@ -223,7 +224,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
                 "to": [_describe_recipient(item, mask) for item in case.to],
                 "ends": "" if case.outcome is None else describe.describe_value(case.outcome),
             }
-            for case in route.cases
+            for case in hide_rows(bus.config, route).cases
         ],
         "to": [_describe_recipient(item, mask) for item in route.to],
         "settings": {

@@ -59,6 +59,9 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
     payload_field: str = ""
+    example_fields: tuple[str, ...] = ()
+    """The lists that name messages also to the role editor. That role gets their first entries, and each view of them
+    is recorded."""
     scope: RouteScope | None = None
     """How it is limited to routes. Without it rights by route do not count: the role is needed."""
     parameters: tuple[Parameter, ...] = ()

@@ -49,7 +49,9 @@ MESSAGES_ENDPOINTS: Final = (
         "or sent",
         handler=explain_pasted,
         scope=scopes.EDIT_ROUTE,
-        request=requests.PastedMessage,
+        payloads="partly",
+        payload_field="protected",
+        request=requests.PlaygroundRequest,
         ask="one",
     ),
     Endpoint(

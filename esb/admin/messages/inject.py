@@ -15,8 +15,9 @@ from esb.admin.serializers import BodyJson, WithNext, body_json
 from esb.config.model import ScenarioSpec
 from esb.config.sections.tests import stand_in_conflicts
 from esb.engine.store.journal_chain import OperatorAction
-from esb.errors import EsbError, describe
+from esb.errors import EsbError, MessageError, describe
 from esb.plugin.sources import Incoming
+from esb.redaction import hide_quoted
 
 
 class InvalidStandIn(EsbError):
@@ -79,7 +80,12 @@ async def inject_message(control: ControlBus, request: InjectRequest) -> Injecte
     about = {"name": request.get("name", ""), "path": {}, "query": {}}
     if request.get("actor"):
         await control.record_action(OperatorAction(what="send", actor=request["actor"]), f"route {route}")
-    accepted = await bus.inbound.inject(route, Incoming(body=body, headers=headers, about=about))
+    try:
+        accepted = await bus.inbound.inject(route, Incoming(body=body, headers=headers, about=about))
+    except MessageError as error:
+        if request.get("withhold"):  # it may quote a value that a step has decrypted or looked up
+            error.args = (hide_quoted(str(error)),)
+        raise
     reply = accepted.reply
     answer = None if reply is None else body_json(reply.body)
     if reply is not None and (request.get("withhold") or request.get("actor")):

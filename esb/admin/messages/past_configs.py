@@ -19,6 +19,7 @@ from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
+from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
 from esb.config.locations import plugins_folder
 from esb.config.model import Config
@@ -66,7 +67,7 @@ class PastConfigs(Struct, frozen=True):
     config: Config
     access: StoreAccess
     bus: Bus | None
-    routers: dict[tuple[str, str], Router | None]
+    routers: dict[tuple[str, str], tuple[Router | None, bool]]
     loaded: dict[str, LoadedConfig] = {}
 
     @property
@@ -159,16 +160,32 @@ class PastConfigs(Struct, frozen=True):
             if len(self.routers) >= MAX_ROUTERS:
                 self.routers.clear()
             self.routers[key] = await self._build_router(*key)
-        router = self.routers[key]
-        return () if router is None else router.restore(decisions.cases, decisions.missing, decisions.leaves)
+        router, has_hidden_rows = self.routers[key]
+        cases = () if router is None else router.restore(decisions.cases, decisions.missing, decisions.leaves)
+        return [_hide_row(at, case) for at, case in enumerate(cases)] if has_hidden_rows else cases
 
-    async def _build_router(self, name: str, route: str) -> Router | None:
+    async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
+        """The router, and whether the keys of its table are hidden values."""
         try:
             async with self.open_config(name) as config:
                 spec = config.routes.get(route)
                 if spec is None:
-                    return None
+                    return None, False
                 environment = build_environment(config, self.registry)
-                return Router(environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+                router = Router(environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+                return router, find_hidden_comparison(config, route) is not None
         except ConfigUnavailable:
-            return None
+            return None, False
+
+
+class _HiddenLeaf(Struct, frozen=True):
+    text: str
+    true: bool
+
+
+def _hide_row(index: int, case: CaseDecision) -> CaseDecision:
+    """The decision on a row, without its key. The case `otherwise` has no condition, and stays."""
+    if not (case.leaves or case.missing):
+        return case
+    leaves = () if case.missing else (_HiddenLeaf(f"the key of {name_row(index)}", case.true),)
+    return CaseDecision(name_row(index), case.true, leaves, case.missing)

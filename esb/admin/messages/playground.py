@@ -7,29 +7,35 @@ from typing import Final
 
 import msgspec
 
+from esb.admin.access.pasted_rights import list_held_secrets, require_payloads_for, require_tables
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import BadRequest, check_name
-from esb.admin.request_types import PastedMessage
+from esb.admin.request_types import PlaygroundRequest
 from esb.config.model import Config
 from esb.config.pseudonyms import blank_pseudonyms
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.dry_run.explain import example_message
+from esb.redaction import noting_protected_uses
 
 MAX_PASTED_BYTES: Final = 1_000_000
 
 
 class PastedExplanation(ExplanationJson):
+    """`protected` names the secrets with which the result was made, and a stored body."""
+
     route: str
+    protected: list[str]
 
 
-async def explain_pasted(control: ControlBus, request: PastedMessage) -> PastedExplanation:
+async def explain_pasted(control: ControlBus, request: PlaygroundRequest) -> PastedExplanation:
     """The cases, the steps with their outputs, and the deliveries of a message, by the running configuration. Raises
-    UnknownName, BadRequest, and ConfigUnavailable for a stopped route."""
+    UnknownName, BadRequest, Forbidden, and ConfigUnavailable for a stopped route."""
     return await explain_with(control, control.config, request)
 
 
-async def explain_with(control: ControlBus, config: Config, request: PastedMessage) -> PastedExplanation:
+async def explain_with(control: ControlBus, config: Config, request: PlaygroundRequest) -> PastedExplanation:
     """The same by any configuration. The running one decides which values are hidden."""
     route, body = check_name("route", request["route"], config.routes), base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
@@ -37,8 +43,14 @@ async def explain_with(control: ControlBus, config: Config, request: PastedMessa
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)
+    routes = RouteGraph(config.routes, DIRECT_EDGES).paths([route])
+    await require_tables(control, request, routes)
     async with control.past_configs.open_rerun(config, route) as replanner:
-        response = {"route": route, **await explain_steps(replanner, row, redactor)}
+        with noting_protected_uses() as used:
+            explanation = await explain_steps(replanner, row, redactor)
+    used |= list_held_secrets(config, routes)
+    require_payloads_for(used, request, routes)
+    response = {"route": route, "protected": sorted(used), **explanation}
     # With the pseudonym of a guessed value a person could recognise that value in stored messages.
     blanked: PastedExplanation = msgspec.json.decode(blank_pseudonyms(msgspec.json.encode(response)))
     return blanked

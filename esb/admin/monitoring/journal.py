@@ -29,7 +29,7 @@ class Journal(TypedDict):
 
 
 class _Attempt(Struct, frozen=True):
-    what: Literal["view payloads", "sign in", "refused login", "refused request", "backup"]
+    what: Literal["view payloads", "view keys", "sign in", "refused login", "refused request", "backup"]
     actor: str
     object: str
     why: str = ""

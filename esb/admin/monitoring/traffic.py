@@ -17,6 +17,7 @@ from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedTime, format_time
 from esb.admin.store import route_figures
+from esb.config.hidden_rows import hide_rows
 from esb.config.model import Config
 from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import RouteLinks, System, build_graph
@@ -121,6 +122,7 @@ async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
 
 
 def _describe_graph(config: Config) -> GraphJson:
+    config = replace(config, routes={name: hide_rows(config, route) for name, route in config.routes.items()})
     graph = build_graph(config)
     endings: list[Ending] = [
         {"route": route.name, "case": case.name, "outcome": case.outcome.kind}

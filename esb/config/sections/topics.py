@@ -12,6 +12,7 @@ from esb.config.model import ClassRetention, Config, Place, RecipientSpec, Reten
 from esb.config.sections.parse_context import ExpressionText, ParseContext
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics
+from esb.message.config_format import ConfigFormat
 from esb.message.topic_names import TOPIC_PREFIX, is_topic_name, is_topic_pattern, topic_matches
 
 TOPIC_NAME_HINT: Final = "write words of a-z 0-9 _ - with dots between: order.created"
@@ -85,9 +86,40 @@ def publications(config: Config) -> Iterator[tuple[RouteSpec, RecipientSpec, str
         yield from ((route, to, to.topic) for to in route.recipients if to.topic is not None)
 
 
+def is_shared(config: Config, topic: str) -> bool:
+    """Whether the events of a topic go to the broker, which has them in clear."""
+    shared = config.topics.get(topic, TopicSpec()).shared
+    if shared is not None:
+        return shared
+    return config.bus.encrypt is None or not ConfigFormat(config.format).applies("shared_topics")
+
+
+def is_shared_unasked(config: Config, topic: str) -> bool:
+    """Whether the events of a topic leave an encrypted bus although its section does not ask for that."""
+    is_unsaid = config.topics.get(topic, TopicSpec()).shared is None
+    return is_unsaid and config.bus.encrypt is not None and is_shared(config, topic)
+
+
+def _check_sharing(config: Config, diagnostics: Diagnostics) -> None:
+    """Warns of each topic that is shared unasked, and of a subscription by the broker to a topic of this bus that
+    does not go there."""
+    places = {topic: to.place for _, to, topic in reversed(list(publications(config)))}
+    for topic, place in sorted(places.items()) if config.bus.broker != "embedded" else ():
+        section = f'[topic."{topic}"]'
+        if is_shared_unasked(config, topic):
+            message = f'the events of topic "{topic}" go to the broker in clear, although the bus has encrypt'
+            diagnostics.warn(place, "W640", message, f"write shared = false or true under {section}")
+        for route, source in () if is_shared(config, topic) else remote_subscriptions(config):
+            if source.options.bus == config.bus.name and topic_matches(source.options.topic, topic):
+                message = f'route "{route.name}": the events of topic "{topic}" do not go to the broker'
+                hint = f"remove bus, or write shared = true under {section}"
+                diagnostics.warn((*source.place, "bus"), "W640", message, hint)
+
+
 def check_topics(config: Config, diagnostics: Diagnostics) -> None:
     """Reports invalid topic names, subscriptions with the same name, and subscriptions to topics without a
     publisher."""
+    _check_sharing(config, diagnostics)
     known = sorted({topic for _, _, topic in publications(config)})
     first: dict[str, str] = {}
     for route, source in _subscriptions(config):

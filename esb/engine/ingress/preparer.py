@@ -156,7 +156,10 @@ class Preparer:
         message = self._build_message(incoming, await self._store.body_rows.read_new(body), now)
         cause = "poison" if error.code == "M295" else ""
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
-        return Acceptance(message=new, source_id=incoming.source_id, source=self._name, position=incoming.position)
+        return Acceptance(
+            message=new, source_id=incoming.source_id, source=self._name, position=incoming.position,
+            only_repeat=incoming.only_repeat,
+        )  # fmt: skip
 
     def _admit(self, incoming: Incoming) -> Planner:
         """Returns the planner for a message that may be accepted now."""
@@ -307,6 +310,7 @@ class Preparer:
             checkpoint=None if incoming.checkpoint is None else (self._name, incoming.checkpoint),
             position=incoming.position,
             version=plan.version,
+            only_repeat=incoming.only_repeat,
         )
 
     def _build_message(self, incoming: Incoming, data: bytes, now: float) -> Message:

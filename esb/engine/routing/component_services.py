@@ -61,7 +61,7 @@ from esb.plugin.registry import Registry
 from esb.plugin.sources import Events
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import allow_waiting
-from esb.redaction import Secrets
+from esb.redaction import STORED_BODY, Secrets, note_protected_use
 
 log = logging.getLogger("esb.health")
 
@@ -527,6 +527,7 @@ class BusServices(Services):
         return claim_check.make_reference(uid, data)
 
     def load_body(self, reference: str, /) -> tuple[bytes, str] | None:
+        note_protected_use(STORED_BODY)
         return self._stored_bodies.read(reference)
 
     async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]], /) -> Any:

@@ -189,6 +189,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     checkpoint: tuple[str, bytes] | None = None
     position: Position | None = None
     version: Version | None = None  # for the source; it is not stored
+    only_repeat: bool = False
 
 
 class StoredDelivery(Struct):

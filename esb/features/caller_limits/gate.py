@@ -14,12 +14,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import SourceSpec
+from esb.config.model import RouteSpec, SourceSpec
 from esb.engine.bus import Bus
 from esb.engine.ingress.committer import refuse_rest
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.source_runner import SourceState
-from esb.errors import Closing, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
+from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
 from esb.features.caller_limits.counts import CallerCounts, CountCall
 from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
 from esb.features.caller_limits.slots import CallerSlots, Grant
@@ -49,7 +49,7 @@ def guard(
     has_logins = spec.auth is not None and spec.option("listener") is not None
     if not (limits or has_logins or spec.version or spec.successor or route.checks_versions):
         return accept
-    return Gate(route.name, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), context)
+    return Gate(route, spec, accept, limits, partial(bus.parts[CallerCounts].count, name), context)
 
 
 @lru_cache(256)
@@ -73,14 +73,15 @@ class Gate:
 
     def __init__(
         self,
-        route: str,
+        route: RouteSpec,
         spec: SourceSpec,
         acceptor: ClosableAccept,
         limits: CallerLimits | None,
         count_call: CountCall,
         context: IngressContext,
     ) -> None:
-        self._route = route
+        self._route = route.name
+        self._has_keys = route.once is not None
         self._spec = spec
         self._acceptor = acceptor
         self._limits = limits
@@ -110,7 +111,8 @@ class Gate:
                 if not grant.count and not (self._spec.component.answers or "peer" in message.about):
                     grant = await self._wait(limits, caller, 1, self._context.clock.now() + self._max_wait_s)
                 if not grant.count:
-                    raise self._refuse(limits, caller, grant)
+                    accepted = await self._answer_repeat(limits, caller, grant, message)
+                    return accepted
             accepted = await self._acceptor(message)
         except EsbError:
             grant = await self._release_quota(caller, grant)
@@ -121,6 +123,21 @@ class Gate:
             return accepted
         finally:
             self._report(message, accepted, grant)
+
+    async def _answer_repeat(self, limits: CallerLimits, caller: str, grant: Grant, message: Incoming) -> Accepted:
+        """The first response to a message that was accepted before the quota was used up: its sender may have lost that
+        response. Raises OverLimit for any other message, and Conflict for a known key with another body."""
+        has_token = self._spec.limit is None or grant.tokens >= 1
+        if grant.quota or not (self._spec.quota and has_token and (message.once is not None or self._has_keys)):
+            raise self._refuse(limits, caller, grant)
+        await limits.give_back(caller, grant, -1, 0)  # takes a token without the quota
+        try:
+            return await self._acceptor(replace(message, only_repeat=True))
+        except Conflict:
+            raise
+        except (Busy, MessageError):  # the acceptor has counted the refusal
+            await limits.give_back(caller, grant, 1, 0)
+            raise limits.refusal(caller, grant) from None
 
     @property
     def _ended(self) -> Problem:

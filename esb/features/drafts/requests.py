@@ -2,7 +2,7 @@
 
 from typing import Required
 
-from esb.admin.request_types import OnBehalf, PastedMessage, PlanRequest
+from esb.admin.request_types import OnBehalf, PlanRequest, PlaygroundRequest
 
 
 class DraftRequest(OnBehalf):
@@ -39,7 +39,7 @@ class DraftPlanRequest(DraftRequest, PlanRequest):
     pass
 
 
-class DraftMessage(DraftRequest, PastedMessage):
+class DraftMessage(DraftRequest, PlaygroundRequest):
     pass
 
 

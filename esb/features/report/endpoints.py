@@ -11,6 +11,7 @@ from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import BadRequest, parse_time
 from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
+from esb.config.hidden_rows import hide_rows
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
@@ -147,9 +148,9 @@ async def report_period(control: ControlBus, request: ReportRequest) -> Report:
         "targets": [_target_json(name, found) for name in targets],
         "causes": [_cause_json(item) for item in found.causes],
         "cases": [
-            {"name": f"{name} {case.name}", "route": name, "case": case.name, "hits": found.cases[name, case.name]}
+            {"name": f"{name} {shown.name}", "route": name, "case": shown.name, "hits": found.cases[name, case.name]}
             for name, route in config.routes.items()
-            for case in route.cases
+            for case, shown in zip(route.cases, hide_rows(config, route).cases, strict=True)
         ],
         "previous": await _report_previous(control, before, since),
         "incidents": [_incident_json(item) for item in incidents if (item.resolved or now) >= before],

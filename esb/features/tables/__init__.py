@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status import WaitingDraft
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.admin.request_types import OnBehalf
     from esb.cli.cli_part import CliPart
     from esb.engine.bus import Bus
     from esb.engine.reload import ChangeSteps
@@ -26,8 +27,10 @@ NEEDS = ("page", "replay", "drafts", "canary")
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
+    from esb.admin.access.pasted_rights import TableRights
     from esb.features.tables.row_uses import UseRecorder
 
+    bus.parts.add(TableRights(_list_closed))
     uses = bus.parts.add(UseRecorder(bus.running, bus.planners, bus.store))
     bus.maintenance.add("the use of rows", uses.save)
     if not bus.is_test:
@@ -89,6 +92,12 @@ def esb_cli() -> CliPart:
     from esb.cli.cli_part import CliPart
 
     return CliPart(before_load=_restore_stored)
+
+
+async def _list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> list[str]:
+    from esb.features.tables.rights import list_closed
+
+    return await list_closed(control, caller, routes)
 
 
 def _restore_stored(data_folder: Path) -> None:

@@ -95,13 +95,13 @@ def is_altered(before: Replanner, after: Replanner, item: StoredItem) -> bool:
 
 
 async def list_missing(control: ControlBus, request: MissingRequest) -> MissingRows:
-    """The rows that held messages lack. Their keys are payloads, which the table's editors see in any case."""
+    """The rows that held messages lack. Their keys are payloads, which a person who can add a row sees in any case."""
     tables = list((await read_catalog(control)).values())
     if request.get("table"):
         tables = [await rights.open_table(control, request, request["table"])]
     elif not request.get("id"):
         raise BadRequest("name a table, or the id of a message")
-    may_see = rights.is_responsible if request.get("withhold") else rights.may_read
+    may_see = rights.may_edit if request.get("withhold") else rights.may_read
     tables = [table for table in tables if table.uses[0].file and may_see(request, table)]
     selections = of_routes({route for table in tables for route in table.routes})
     selections = [Selection(ids=(request["id"],))] if request.get("id") and tables else selections

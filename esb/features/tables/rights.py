@@ -56,6 +56,12 @@ def require_responsible(caller: OnBehalf, table: Table) -> None:
         raise Forbidden(f"{actor_of(caller)} is neither an editor nor an approver of {table.name}")
 
 
+async def list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> list[str]:
+    """The tables of these routes that the caller may not read. Cases that are written in a route are its settings."""
+    tables = (table for table in (await read_catalog(control)).values() if table.uses[0].file)
+    return [table.name for table in tables if set(table.routes).intersection(routes) and not may_read(caller, table)]
+
+
 async def open_table(control: ControlBus, caller: OnBehalf, name: str) -> Table:
     """A table that the caller may read, also by its name without the ending. Raises UnknownName and Forbidden."""
     tables = await read_catalog(control)

@@ -103,6 +103,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     problem: Problem | None = None
     position: Position | None = None
     in_order: bool = False
+    only_repeat: bool = False
 
 
 class AcceptRequest(Struct, frozen=True, tag="take"):
@@ -257,6 +258,7 @@ class MessageForwarding:
             problem=message.problem,
             position=message.position,
             in_order=message.in_order,
+            only_repeat=message.only_repeat,
         )
 
     def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
@@ -287,6 +289,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         problem=item.problem,
         position=item.position,
         in_order=item.in_order,
+        only_repeat=item.only_repeat,
     )
 
 

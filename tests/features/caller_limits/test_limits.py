@@ -21,6 +21,7 @@ from esb import (
     Busy,
     Component,
     ConfigError,
+    Conflict,
     Consumer,
     Incoming,
     OverLimit,
@@ -161,6 +162,26 @@ async def test_duplicates_and_messages_that_the_bus_cannot_take_leave_the_quota(
         assert {item.code for item in await door.accept.many(page(3, caller="ann"))} == {"A302"}
         bus.bus.store.is_draining = False
         assert await door.send("ann", 2) == ["", "A631"]
+
+
+async def test_a_repeat_gets_its_first_response_when_the_quota_is_used_up(tmp_path: Path):
+    async with running(tmp_path, 'door = "x", quota = "1/d", limit = "4/m"') as (bus, door):
+        order = Incoming(body=b"x", caller="ann", once="first")
+        first, repeat = await door.accept(order), await door.accept(order)
+        assert (repeat.id, repeat.duplicate) == (first.id, True)
+        assert await door.send("ann", 9, once="second") + await door.send("ann") == ["A631"] * 10
+        with pytest.raises(Conflict):
+            await door.accept(Incoming(body=b"other", caller="ann", once="first"))
+        assert await door.send("ann", 2, once="first") == ["", "A631"], "repeats count against the limit"
+        assert await door.send("bob", once="other") + await door.send("bob", once="first") == ["", "A631"]
+        await bus.settled()
+        assert len(bus.targets["out"].bodies) == 2
+
+
+async def test_a_key_that_the_route_computes_is_a_repeat_too_beyond_the_quota(tmp_path: Path):
+    async with running(tmp_path, 'door = "x", quota = "1/d" }\nonce = "{header.id}"\nkeys = { a = "b"') as (_, door):
+        codes = [await door.send("ann", headers=headers) for headers in ({"id": "1"}, {"id": "2"}, {}, {"id": "1"})]
+        assert codes == [[""], ["A631"], ["A631"], [""]]
 
 
 async def test_a_batch_is_slowed_down_and_the_rest_stays_with_its_source_in_order(tmp_path: Path):

@@ -24,7 +24,7 @@ from esb.engine.store.sqlite import body_table, cursor_table
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns
-from esb.errors import Busy, Conflict
+from esb.errors import Busy, Conflict, OverLimit
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
 from esb.message.value_rules import with_keys
@@ -141,6 +141,7 @@ def behind_refused() -> Busy:
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
     _use_stored_spellings(transaction, drafts)
+    drafts = [item for item in drafts if not _is_refused_as_new(transaction, item)]
     all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
     if names and cipher_of(transaction.db).is_on:
@@ -184,6 +185,17 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         rows += [_entry(item, name, transaction.now) for name in saved]
     _WRITE.insert(transaction.db, rows)
     return fresh
+
+
+def _is_refused_as_new(transaction: Transaction, item: Draft) -> bool:
+    """Refuses a draft that may only be a repeat, and has no key that is on disk."""
+    if item.acceptance is None or not item.acceptance.only_repeat:
+        return False
+    keys = [stored_name(transaction.db, name) for name in keys_of(item.acceptance)]
+    if item.acceptance.duplicate == "answer" and _find_first(transaction, item.acceptance, keys, {}) is not None:
+        return False
+    item.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
+    return True
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:

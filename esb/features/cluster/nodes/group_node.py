@@ -40,7 +40,7 @@ from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.store_mark import StoreMark
-from esb.features.cluster.nodes.topic_bridge import TopicBridge
+from esb.features.cluster.nodes.topic_bridge import TopicBridge, TopicSharing
 from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import parse_server
@@ -124,12 +124,13 @@ class QueueDrain:
 def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
     """The cluster of a bus with a broker."""
     node = setup.parts.add(GroupNode(setup, context))
+    sharing = TopicSharing(setup.running).is_shared
     return replace(
         cluster,
         node=node,
         membership=setup.parts.add(node.membership),
         placement=NodePlacement(cluster.placement, Leases(node.broker, node.topology)),
-        remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store),
+        remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store, sharing),
         has_shared_keys=node.has_shared_keys,
         wake_key_requests=node.idempotency_keys.wake,
         owns_state=lambda route, group: group is None or node.partitions.may_own(group),

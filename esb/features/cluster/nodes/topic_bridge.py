@@ -13,6 +13,8 @@ from random import randrange
 
 from msgspec import Struct, field
 
+from esb.config.sections.topics import is_shared, is_shared_unasked
+from esb.engine.running_config import RunningConfig
 from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, read_event
 from esb.engine.staged.topic_subscriptions import SubscriptionReader, Subscriptions
 from esb.engine.store.sqlite.body_file import BodyFile
@@ -42,6 +44,21 @@ RETRY_DELAY_S = 3.0
 """Seconds between two attempts to connect, and between two counts of waiting events."""
 
 
+class TopicSharing:
+    """Says which topics go to the broker. It logs W640 too: `esb check` does not know a broker of `--broker`."""
+
+    def __init__(self, running: RunningConfig) -> None:
+        self._running = running
+        self._logged: set[str] = set()
+
+    def is_shared(self, topic: str) -> bool:
+        config = self._running.config
+        if topic not in self._logged and is_shared_unasked(config, topic):
+            self._logged.add(topic)
+            log.warning('W640 the events of topic "%s" go to the broker in clear, although the bus has encrypt', topic)
+        return is_shared(config, topic)
+
+
 class TopicBridge(Struct, frozen=True):
     """Connects the topics of a group to its broker. `health` receives a component, its state and the reason."""
 
@@ -49,6 +66,8 @@ class TopicBridge(Struct, frozen=True):
     topology: Topology
     health: Callable[[str, str, str], None]
     store: Store
+    is_shared: Callable[[str], bool] = lambda topic: True
+    """Whether the running configuration lets the events of a topic go to the broker."""
     waiting: dict[str, int] = field(default_factory=dict)
     """The number of events of other buses that wait for each subscription, as the broker reports it."""
     declared: set[str] = field(default_factory=set)
@@ -83,7 +102,7 @@ class TopicBridge(Struct, frozen=True):
                     events = await reader.events()  # a group that publishes nothing has no exchange
                     async with open_exchange(self.server, number, self.topology) as topic_exchange:
                         while True:
-                            if refused := await _publish(topic_exchange, events):
+                            if refused := await _publish(topic_exchange, self._select_shared(events)):
                                 await self.store.write(partial(refused_events.save, reasons=refused))
                                 await self._report_refused()
                             await reader.confirm()
@@ -99,6 +118,9 @@ class TopicBridge(Struct, frozen=True):
             raise_if_cancelled()
             self.health("topics", "degraded", f"{reason}: events for other buses wait in the store")
             await asyncio.sleep(RETRY_DELAY_S)
+
+    def _select_shared(self, events: Sequence[Event]) -> list[Event]:
+        return [event for event in events if self.is_shared(event.topic)]
 
     async def _retry_refused(self) -> None:
         """Tries refused events again until cancelled: an operator may have raised the limit of the broker."""
@@ -122,7 +144,7 @@ class TopicBridge(Struct, frozen=True):
         event = await self.store.read(read_event, seq, self.store.bodies.file)
         if event is None:
             log.error("%s; the topic no longer keeps it", reason)
-        elif await _publish(exchange, [event]):
+        elif await _publish(exchange, self._select_shared([event])):
             return
         await self.store.write(partial(refused_events.remove, seq=seq))
 

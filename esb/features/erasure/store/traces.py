@@ -16,7 +16,7 @@ from esb.features.erasure.store.family import Family, Member
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.features.replay import records
 
-_REQUESTS = ("view payloads", "refused login", "refused request")
+_REQUESTS = ("view payloads", "view keys", "refused login", "refused request")
 """The kinds of records whose object has the path of a request, such as `/trace/KEY`."""
 
 _IN = "(SELECT value FROM json_each(:listed))"

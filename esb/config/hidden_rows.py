@@ -1,0 +1,33 @@
+"""The cases of a routing table that compares a hidden field. Their names and conditions are values of that field, which
+only the table's own page shows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, RouteSpec
+from esb.message.masking import Mask
+
+
+def find_hidden_comparison(config: Config, route: str) -> str | None:
+    """The `on` of the route's table, if it reads a hidden field."""
+    cases = config.raw_values.get("route", {}).get(route, {}).get("cases")
+    is_hidden = isinstance(cases, Mapping) and Mask(config.hidden_fields).hidden_field_in(cases["on"]) is not None
+    return str(cases["on"]) if is_hidden else None
+
+
+def name_row(index: int) -> str:
+    return f"row {index + 1}"
+
+
+def hide_rows(config: Config, route: RouteSpec) -> RouteSpec:
+    """The route for display: the number of each such row takes the place of its name and its key."""
+    if (on := find_hidden_comparison(config, route.name)) is None:
+        return route
+    cases = (
+        case if case.when is None else replace(case, name=name_row(at), when=f'({on}) == "{name_row(at)}"', note="")
+        for at, case in enumerate(route.cases)
+    )
+    return replace(route, cases=tuple(cases))
