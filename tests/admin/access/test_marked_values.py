@@ -31,7 +31,7 @@ from esb.engine.bus import Bus
 
 WITHOUT_MESSAGES = {
     "run", "workbench", "mock", "init", "new", "plugin", "library", "schemas", "key", "user", "docs", "contracts", "restore",
-    "help", "page",
+    "help", "page", "consent",
 }  # fmt: skip
 """Commands that neither read the store nor ask a bus for messages. The log of `run` is read through its formatters."""
 OWN_FILE = {"eval", "convert"}
