@@ -3,44 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+import json
+import sqlite3
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from time import thread_time
-from typing import Final, Literal
+from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, with_secret_variables
+from esb.dry_run.changed_fields import MAX_FIELDS
+from esb.dry_run.differences import Difference, DifferenceKind, PlanComparison, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.routing.previews import previewing
 from esb.engine.staged.store.open_messages import messages_with_answers, read_newest
 from esb.engine.staged.store.stages import OpenMessage
-from esb.engine.store.outbox.rows import fingerprint
+from esb.engine.store.journeys import MESSAGE_CAUSE
 from esb.engine.store.reader import open_reader
-from esb.engine.store.records import NewDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.errors import BodyDamaged, NotReady
-from esb.message.delivery_marks import planned_values
-from esb.message.diff import describe_changes
-from esb.message.masking import Mask
-from esb.message.topic_names import TOPIC_PREFIX
-from esb.plugin.option_types import Template
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
 
-DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
-"""The kind of a difference; the first one that is true applies. fails: the message fails now. passes: it failed before.
-elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
-
-FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
-_STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
 MAX_EXAMPLES: Final = 3
 """Messages that are named as examples of one difference."""
 
@@ -49,63 +40,21 @@ PAGE_MESSAGES: Final = 100
 """Messages whose bodies are in memory at once."""
 READ_TIMEOUT_S: Final = 600.0
 """Time limit for reading one store."""
-
-
-class Destination(Struct, frozen=True):
-    """The targets of a plan, or else its final state with code and reason."""
-
-    targets: str = ""
-    state: str = ""
-    why: str = ""
-
-    def __str__(self) -> str:
-        return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
-
-    def describe(self, go: str = "go", be: str = "be") -> str:
-        """Says "go to erp", or "be dropped (has not paid)"."""
-        if self.targets:
-            return f"{go} {self}"
-        return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
-
-
-class Difference(Struct, frozen=True):
-    """The difference of one message. `what` is the same text for all messages that differ in the same way."""
-
-    kind: DifferenceKind
-    what: str
-    details: Callable[[Mask], tuple[str, ...]] = lambda mask: ()
-    after: Destination = Destination()
-    before: Destination = Destination()
-
-    @property
-    def effect(self) -> str:
-        """The end of a sentence that begins with "3 messages would"."""
-        after, before = self.after, self.before
-        match self.kind:
-            case "fails":
-                return f"fail and {after.describe()}"
-            case "passes":
-                return f"no longer fail, and {after.describe()}"
-            case "body":
-                return f"go {self.what} with different content"
-            case "elsewhere" if after.targets and before.targets:
-                return f"go {after}, not {before}"
-            case "otherwise" if after == before == Destination():
-                return f"differ in {self.what}"
-            case _:
-                return f"{after.describe()} instead of {before.describe('going', 'being')}"
+_DUPLICATES: Final = f"""SELECT id FROM message m WHERE id IN (SELECT value FROM json_each(?))
+AND {MESSAGE_CAUSE} = 'duplicate'"""
 
 
 class ComparedMessage(Struct, frozen=True):
-    """The comparison of one message: the kind of difference, None when there is none, and the seconds that each
-    configuration took to plan it."""
+    """The comparison of one message: its gravest kind of difference, None when there is none, and the seconds that
+    each configuration took to plan it."""
 
     kind: DifferenceKind | None
     planning_s: tuple[float, float]
 
 
 class DifferenceGroup(Struct):
-    """Messages of a route that differ in the same way. `details` describe the first one."""
+    """Messages of a route that differ in the same way; a message is in one group for each of its differences.
+    `details` describe the first one. `fields` are those with different content in any of them."""
 
     route: str
     owner: str
@@ -116,6 +65,16 @@ class DifferenceGroup(Struct):
     details: tuple[str, ...] = ()
     effect: str = ""
     """As in `Difference`. Empty in the results that an earlier release has saved for a canary."""
+    fields: tuple[str, ...] = ()
+
+
+class TargetImpact(Struct):
+    """The deliveries that a target would get with different content, in addition, and no longer."""
+
+    name: str
+    changed: int = 0
+    added: int = 0
+    removed: int = 0
 
 
 class Impact(Struct):
@@ -125,6 +84,8 @@ class Impact(Struct):
     """The number of messages that were examined."""
     same: int = 0
     """Messages without a difference."""
+    changed: int = 0
+    """Messages with at least one difference."""
     bare: int = 0
     """Messages whose body was pruned."""
     untried: int = 0
@@ -134,13 +95,9 @@ class Impact(Struct):
     unknown: int = 0
     """Messages whose planning needs the reply to a request that was never sent."""
     groups: list[DifferenceGroup] = []
-
-    @property
-    def counts(self) -> Mapping[DifferenceKind, int]:
-        found: Counter[DifferenceKind] = Counter()
-        for group in self.groups:
-            found[group.kind] += group.count
-        return found
+    counts: dict[DifferenceKind, int] = {}
+    """The messages with each kind of difference. A message may have several."""
+    targets: list[TargetImpact] = []
 
 
 class RepliesMissing(Exception):
@@ -157,20 +114,25 @@ class ImpactComparison:
         mask = build_mask(after.config, before.config.hidden_fields)
         self._mask = with_secret_variables(with_secret_variables(mask, before.config), after.config)
         self._groups: dict[tuple[str, DifferenceKind, str], DifferenceGroup] = {}
-        self._changed_templates = _find_changed_templates(before.config, after.config)
+        self._targets: dict[str, TargetImpact] = {}
+        self._plans = PlanComparison(before, after)
         self.impact = Impact()
 
     def resume(self, impact: Impact) -> None:
         """Continues from an earlier result."""
         self.impact = impact
         self._groups = {(item.route, item.kind, item.what): item for item in impact.groups}
+        self._targets = {item.name: item for item in impact.targets}
+        for group in () if impact.counts else impact.groups:  # an earlier release has put each message in one group
+            impact.counts[group.kind] = impact.counts.get(group.kind, 0) + group.count
+            impact.changed += group.count
 
-    def add(self, rows: Iterable[OpenMessage]) -> None:
-        """Compares some more messages."""
+    def add(self, rows: Iterable[OpenMessage], duplicates: Collection[int] = ()) -> None:
+        """Compares some more messages. `duplicates` are the rows of those that were dropped for their key."""
         for row in rows:
-            self.compare(row)
+            self.compare(row, is_duplicate=row.row in duplicates)
 
-    def compare(self, row: OpenMessage, sent_by: str = "") -> ComparedMessage | None:
+    def compare(self, row: OpenMessage, sent_by: str = "", *, is_duplicate: bool = False) -> ComparedMessage | None:
         """Compares one more message; None when that is impossible. Raises RepliesMissing when the configuration with
         the hash `sent_by`, which routes the message for real, still waits for replies."""
         if row.body is None and row.body_file is None:
@@ -195,12 +157,28 @@ class ImpactComparison:
             self.impact.unknown += 1
             return None
         self.impact.cut += before.cut or after.cut
-        shift = self._difference(before, after)
-        if shift is None:
+        found, targets = self._plans.compare(before, after)
+        if not found or (is_duplicate and before.key is not None and before.key == after.key):
             self.impact.same += 1
             return ComparedMessage(None, planning_s)
-        self._count(row, before.uid or after.uid or row.uid, shift, seen)
-        return ComparedMessage(shift.kind, planning_s)
+        self.impact.changed += 1
+        for kind in {shift.kind for shift in found}:
+            self.impact.counts[kind] = self.impact.counts.get(kind, 0) + 1
+        for shift in found:
+            self._count(row, before.uid or after.uid or row.uid, shift, seen)
+        for name, change in targets.items():
+            self._count_deliveries(name, change)
+        return ComparedMessage(found[0].kind, planning_s)
+
+    def _count_deliveries(self, name: str, change: TargetChange) -> None:
+        if not ((changed := len(change.changed)) or change.added or change.removed):
+            return
+        if (total := self._targets.get(name)) is None:
+            total = self._targets[name] = TargetImpact(name)
+            self.impact.targets.append(total)
+        total.changed += changed
+        total.added += change.added
+        total.removed += change.removed
 
     def _count(self, row: OpenMessage, uid: str, shift: Difference, seen: SeenMessages) -> None:
         key = (row.route, shift.kind, shift.what)
@@ -213,47 +191,9 @@ class ImpactComparison:
             )
             self.impact.groups.append(group)
         group.count += 1
+        group.fields = tuple(dict.fromkeys((*group.fields, *shift.fields)))[:MAX_FIELDS]
         if len(group.examples) < self._max_examples:
             group.examples = (*group.examples, uid)
-
-    def _difference(self, before: ReplanResult, after: ReplanResult) -> Difference | None:
-        """The difference between two plans; None when every target gets the same."""
-        old, new = _failures(before), _failures(after)
-        if new != old and new.total() >= old.total():
-            first = next(item for item in after.with_inner() if _failure(item) in new - old)
-            end = _end_of(first)
-            return Difference("fails", str(end), lambda mask: (mask.text(first.reason),), after=end)
-        if new != old:
-            first = next(item for item in before.with_inner() if _failure(item) in old - new)
-            return _moved("passes", _destination(after), _end_of(first))
-        if _targets(before) != _targets(after):
-            return _moved("elsewhere", _destination(after), _destination(before))
-        return self._content_difference(before, after)
-
-    def _content_difference(self, before: ReplanResult, after: ReplanResult) -> Difference | None:
-        """The difference between two plans with the same targets."""
-        if before.unread or after.unread:  # both plans are of the same bytes
-            before, after = (replace(side, body=before.body or after.body) for side in (before, after))
-        pairs = list(zip(_sent_bodies(before), _sent_bodies(after), strict=True))
-        for (old, was), (new, now) in pairs:
-            if was != now:
-                details = partial(describe_changes, was, now, (old.media, new.media), self._after.tree)
-                return Difference("body", f"to {new.target}", details)
-        if before.key != after.key:
-            return Difference("otherwise", "the idempotency key")
-        for (old, _), (new, _) in pairs:
-            if old.values != new.values and planned_values(old.values) == planned_values(new.values):
-                return Difference("otherwise", f"the handling of the response of {new.target}")
-            if option := self._changed_templates.get(new.target):
-                return Difference("otherwise", f"the {option} at {new.target}")
-            for name, label in _METADATA.items():
-                if getattr(old, name) != getattr(new, name):
-                    return Difference("otherwise", f"{label} to {new.target}")
-        return (
-            None
-            if _end_states(before) == _end_states(after)
-            else _moved("otherwise", _destination(after), _destination(before))
-        )
 
 
 PlannedConfig = tuple[Config, Registry]
@@ -309,79 +249,14 @@ def _compare(comparison: ImpactComparison, rows: Mapping[Path, Sequence[int]]) -
         file = partial(body_file_of, store)
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
             for at in range(0, len(numbers), PAGE_MESSAGES):
-                comparison.add(reader.query(messages_with_answers, numbers[at : at + PAGE_MESSAGES], file))
+                page = numbers[at : at + PAGE_MESSAGES]
+                comparison.add(reader.query(messages_with_answers, page, file), reader.query(_find_duplicates, page))
 
 
-_METADATA: Final = {
-    "order_key": "the order key",
-    "values": "the address",
-    "headers": "headers",
-    "expires": "the expiry",
-}
-"""The compared fields of a delivery apart from its body, with their names in texts."""
-
-
-def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
-    """A changed template of each target apart from its address, such as the name of its files. Deliveries have only
-    the values of the placeholders, not the text around them."""
-    return {
-        name: option
-        for name, new in after.targets.items()
-        if (old := before.targets.get(name)) is not None and type(old.options) is type(new.options)
-        for option in getattr(new.options, "__struct_fields__", ())
-        if option != new.component.main
-        and (was := getattr(old.options, option)) != (now := getattr(new.options, option))
-        and (isinstance(was, Template) or isinstance(now, Template))
-    }
+def _find_duplicates(db: sqlite3.Connection, rows: Sequence[int]) -> set[int]:
+    return {row for (row,) in db.execute(_DUPLICATES, (json.dumps(rows),))}
 
 
 def _needs_unknown_reply(result: ReplanResult) -> bool:
     """Whether planning needs a reply that is not known."""
     return any(item.state == "unknown" for item in result.with_inner())
-
-
-def _failures(result: ReplanResult) -> Counter[tuple[str, str, str]]:
-    """The messages of a plan that failed or were rejected, counted by route, state and code."""
-    return Counter(_failure(item) for item in result.with_inner() if item.state in FAILED_STATES)
-
-
-def _failure(result: ReplanResult) -> tuple[str, str, str]:
-    return result.route, result.state, result.code
-
-
-def _sent_bodies(result: ReplanResult) -> list[tuple[NewDelivery, bytes]]:
-    """Every delivery with its bytes, sorted by target, since the order of a `to` makes no difference. An event counts
-    as a delivery to its topic, regardless of the subscribers."""
-    found = [
-        (item, made.body if item.body is None else item.body.data or b"")
-        for made in result.with_inner()
-        for item in (made.deliveries if not _is_event(made) else [NewDelivery(target=made.route)])
-    ]
-    return sorted(found, key=lambda pair: pair[0].target) if len(found) > 1 else found
-
-
-def _targets(result: ReplanResult) -> list[str]:
-    return sorted([item.target for item, _ in _sent_bodies(result)])
-
-
-def _is_event(result: ReplanResult) -> bool:
-    return result.route.startswith(TOPIC_PREFIX)
-
-
-def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
-    """State and reason of all messages without deliveries."""
-    return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
-
-
-def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Difference:
-    return Difference(kind, f"{after}, was {before}", after=after, before=before)
-
-
-def _destination(result: ReplanResult) -> Destination:
-    targets = dict.fromkeys(_targets(result))
-    return Destination(", ".join(sorted(targets))) if targets else _end_of(result)
-
-
-def _end_of(result: ReplanResult) -> Destination:
-    """State, code and the reason without its values, so that equal failures have equal texts."""
-    return Destination(state=result.state, why=f"{result.code} {fingerprint(result.reason)}".strip())

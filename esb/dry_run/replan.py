@@ -144,6 +144,15 @@ class Replanner:
         except (MessageError, ConfigError):
             return None
 
+    def fields(self, body: bytes, media: str) -> Any:
+        """Like `tree`, and the rows of CSV."""
+        if "csv" not in media:
+            return self.tree(body, media)
+        try:
+            return self._codecs("csv", {}).decode(body).tree
+        except (MessageError, ConfigError):
+            return None
+
     def plan(
         self, row: OpenMessage, listener: PlanListener | None = None, each: Callable[[ReplanResult], bool] | None = None
     ) -> ReplanResult:

@@ -81,7 +81,7 @@ def test_the_request_for_the_log_offers_every_level() -> None:
     [
         (ChangeJson, Change, set()),
         (DifferenceGroupJson, DifferenceGroup, set()),
-        (ImpactJson, Impact, {"counts"}),
+        (ImpactJson, Impact, set()),
         (OrphanedJson, OrphanedDeliveries, set()),
         (ExplanationJson, Explanation, {"steps", "outputs", "left_out"}),
     ],

@@ -11,7 +11,7 @@ from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
-from esb.admin.changes.impact_view import ChangeJson, ImpactJson
+from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, ImpactJson
 from esb.admin.changes.new_routes import RouteNote, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.trial_components import require_listed_hosts
@@ -24,7 +24,8 @@ from esb.config.rules import require_rules
 from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
-from esb.dry_run.impact import DifferenceKind, Impact, impact_on
+from esb.dry_run.differences import DifferenceKind
+from esb.dry_run.impact import Impact, impact_on
 from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.topic_subscriptions import subscription_specs
@@ -255,18 +256,35 @@ def count_tested(count: int, impact: ImpactJson) -> str:
     return "the last message" if impact["looked"] == 1 else f"{count or 'none'} of the last {impact['looked']} messages"
 
 
+def describe_fields(group: DifferenceGroupJson) -> str:
+    """Says " in plant, price" after a difference of content; "" when no field is known."""
+    return f" in {', '.join(fields)}" if (fields := group.get("fields")) else ""
+
+
+def _describe_targets(impact: ImpactJson) -> Iterator[str]:
+    """The sums for each target, unless the only group has the same number."""
+    targets, groups = sorted(impact.get("targets", ()), key=lambda item: item["name"]), impact["groups"]
+    numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
+    for item in () if len(groups) == 1 and numbers == {groups[0]["count"]} else targets:
+        counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
+        parts = [f"{counted(count, 'delivery', 'deliveries')} {words}" for words, count in counts.items() if count]
+        yield f"target {item['name']} would get {' and '.join(parts)}"
+
+
 def describe_impact(impact: ImpactJson) -> Iterator[str]:
-    """Says "15 of the last 5000 messages would change, and 3 of them would fail", then which ones were not tested."""
+    """Says "15 of the last 5000 messages would change, and 3 of them would fail", what each target would get, and
+    which messages were not tested."""
     if not impact["looked"]:
         yield "no stored message to test the change with"
         return
-    changed, failed = sum(impact["counts"].values()), impact["counts"].get("fails", 0)
+    changed, failed = impact.get("changed", sum(impact["counts"].values())), impact["counts"].get("fails", 0)
     if not changed and impact["looked"] == 1:
         yield "the last message would not change"
     elif failed and failed == changed:
         yield f"{count_tested(failed, impact)} would fail"
     else:
         yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
+    yield from _describe_targets(impact)
     for count, why in (
         (impact.get("bare", 0), "not tested: the body is deleted"),
         (

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TypedDict
 
 from esb.admin.api.merge_rules import Identity
-from esb.dry_run.impact import DifferenceKind
+from esb.dry_run.differences import DifferenceKind
 from esb.redaction import hide_quoted
 
 
@@ -28,6 +28,14 @@ class DifferenceGroupJson(TypedDict):
     examples: Sequence[str]
     details: Sequence[str]
     effect: str
+    fields: Sequence[str]
+
+
+class TargetImpactJson(TypedDict):
+    name: Identity[str]
+    changed: int
+    added: int
+    removed: int
 
 
 class ImpactJson(TypedDict):
@@ -35,12 +43,14 @@ class ImpactJson(TypedDict):
 
     looked: int
     same: int
+    changed: int
     bare: int
     untried: int
     cut: int
     unknown: int
     groups: list[DifferenceGroupJson]
     counts: dict[DifferenceKind, int]
+    targets: list[TargetImpactJson]
 
 
 def hide_in_impact(impact: ImpactJson) -> ImpactJson:

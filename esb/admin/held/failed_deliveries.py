@@ -21,7 +21,7 @@ from esb.admin.store.message_queries import last_action_times
 from esb.admin.store.replay import EncodedOutput, Selected
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
-from esb.dry_run.impact import FAILED_STATES
+from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.staged.store.open_messages import messages_with_answers

@@ -78,9 +78,9 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
         return {"state": "none", "next": "esb plan"}
     sent = await control.query(queries.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
-    compared = impact.same + sum(impact.counts.values())
+    compared = impact.same + impact.changed
     shown: ImpactJson = to_builtins(impact)
-    shown["looked"], shown["counts"] = compared, dict(impact.counts)
+    shown["looked"] = compared
     return {
         "state": trial.state,
         "why": trial.why,

@@ -10,7 +10,8 @@ import msgspec
 from msgspec import Struct, field
 
 from esb.config.policies.canary_limits import MIN_MESSAGES, DeliveryCounts, Evidence, merge_evidence
-from esb.dry_run.impact import ComparedMessage, DifferenceKind, Impact, ImpactComparison
+from esb.dry_run.differences import DifferenceKind
+from esb.dry_run.impact import ComparedMessage, Impact, ImpactComparison
 from esb.dry_run.replan import Replanner
 from esb.engine.staged.store.stages import OpenMessage
 
@@ -111,10 +112,9 @@ class CanaryEvidence:
     @property
     def counts(self) -> Mapping[str, int]:
         """The numbers of this process since the trial began."""
-        counts = self.impact.counts
-        fails = counts.get("fails", 0)
+        fails = self.impact.counts.get("fails", 0)
         return {
-            "same": self.impact.same, "fails": fails, "differ": sum(counts.values()) - fails, "missed": self.missed
+            "same": self.impact.same, "fails": fails, "differ": self.impact.changed - fails, "missed": self.missed
         }  # fmt: skip
 
     def restore(self, record: TrialRecord) -> None:

@@ -17,7 +17,7 @@ from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
 from esb.admin.store.message_queries import HeldQueue
-from esb.dry_run.impact import FAILED_STATES
+from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.row_use import MissedRow

@@ -13,6 +13,7 @@ from esb.admin.changes.config_plan import (
     MAX_SHOWN,
     count_tested,
     count_waiting,
+    describe_fields,
     describe_impact,
     impact_json,
 )
@@ -138,7 +139,7 @@ async def _add_effects(
             names |= await name_messages(ControlBus(bus.config, access, None), ids)
     review["effects"] = [
         {
-            "text": f"{count_tested(group['count'], impact)} would {group['effect']}"
+            "text": f"{count_tested(group['count'], impact)} would {group['effect']}{describe_fields(group)}"
             + f" (route {group['route']})" * (len(routes) > 1),
             "kind": group["kind"],
             "count": group["count"],

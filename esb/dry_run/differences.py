@@ -1,0 +1,255 @@
+"""Finds all differences between two plans of one message, and what they mean for each target. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.dry_run.changed_fields import FieldNames
+from esb.dry_run.replan import Replanner, ReplanResult
+from esb.engine.store.outbox.rows import fingerprint
+from esb.engine.store.records import NewDelivery
+from esb.message.delivery_marks import planned_values
+from esb.message.diff import describe_changes
+from esb.message.masking import Mask
+from esb.message.topic_names import TOPIC_PREFIX
+from esb.plugin.option_types import Template
+
+DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
+"""The kind of a difference, the gravest first. fails: the message fails now. passes: it failed before.
+elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
+
+FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
+_STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
+
+
+class Destination(Struct, frozen=True):
+    """The targets of a plan, or else its final state with code and reason."""
+
+    targets: str = ""
+    state: str = ""
+    why: str = ""
+
+    def __str__(self) -> str:
+        return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
+
+    def describe(self, go: str = "go", be: str = "be") -> str:
+        """Says "go to erp", or "be dropped (has not paid)"."""
+        if self.targets:
+            return f"{go} {self}"
+        return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
+
+
+class Difference(Struct, frozen=True):
+    """One difference of a message. `what` is the same text for all messages that differ in the same way. `effect` ends
+    a sentence that begins with "3 messages would". `fields` have other content."""
+
+    kind: DifferenceKind
+    what: str
+    effect: str
+    details: Callable[[Mask], tuple[str, ...]] = lambda mask: ()
+    fields: tuple[str, ...] = ()
+
+
+class Sent(Struct, frozen=True):
+    """A planned delivery with its bytes."""
+
+    delivery: NewDelivery
+    body: bytes
+
+
+class TargetChange(Struct, frozen=True):
+    """The deliveries of one message to one target: those of both plans, and the numbers of the others."""
+
+    pairs: Sequence[tuple[Sent, Sent]]
+    added: int
+    removed: int
+    is_reordered: bool
+
+    @property
+    def changed(self) -> list[tuple[Sent, Sent]]:
+        """The pairs with different content."""
+        return [(old, new) for old, new in self.pairs if old.body != new.body]
+
+
+class PlanComparison:
+    """Compares the plans of two configurations."""
+
+    def __init__(self, before: Replanner, after: Replanner) -> None:
+        self._read_tree = after.tree
+        self._field_names = FieldNames(after, before.config)
+        self._changed_templates = _find_changed_templates(before.config, after.config)
+
+    def compare(self, before: ReplanResult, after: ReplanResult) -> tuple[list[Difference], dict[str, TargetChange]]:
+        """All differences, the gravest first, and the deliveries of each target."""
+        if before.unread or after.unread:  # both plans are of the same bytes
+            before, after = (replace(side, body=before.body or after.body) for side in (before, after))
+        old, new = _sent_by_target(before), _sent_by_target(after)
+        targets = {name: _match(old[name], new[name]) for name in sorted({*old, *new})}
+        found = list(_compare_failures(before, after))
+        found += _compare_targets(before, after, targets, {item.kind for item in found})
+        found += [self._describe_content(name, pairs) for name, item in targets.items() if (pairs := item.changed)]
+        others = [what for name, item in targets.items() for what in self._compare_metadata(name, item)]
+        if before.key != after.key and not (found and None in (before.key, after.key)):  # an ended plan has no key
+            others.insert(0, "the idempotency key")
+        found += [Difference("otherwise", what, f"differ in {what}") for what in dict.fromkeys(others)]
+        if not found and _end_states(before) != _end_states(after):
+            found.append(_moved("otherwise", _destination(after), _destination(before)))
+        return found, targets
+
+    def _describe_content(self, target: str, pairs: Sequence[tuple[Sent, Sent]]) -> Difference:
+        bodies = [(old.body, new.body, (old.delivery.media, new.delivery.media)) for old, new in pairs]
+        fields = dict.fromkeys(name for item in bodies for name in self._field_names.list_changed(*item))
+        details = partial(describe_changes, *bodies[0], self._read_tree)
+        return Difference("body", f"to {target}", f"go to {target} with different content", details, tuple(fields))
+
+    def _compare_metadata(self, target: str, change: TargetChange) -> Iterator[str]:
+        if change.pairs and (option := self._changed_templates.get(target)):
+            yield f"the {option} at {target}"
+        if change.is_reordered:
+            yield f"the order of the deliveries to {target}"
+        for old, new in ((old.delivery, new.delivery) for old, new in change.pairs):
+            for name, label in _METADATA.items():
+                if getattr(old, name) == getattr(new, name):
+                    continue
+                if name == "values" and planned_values(old.values) == planned_values(new.values):
+                    yield f"the handling of the response of {target}"
+                elif name != "values" or target not in self._changed_templates:
+                    yield f"{label} to {target}"
+
+
+_METADATA: Final = {
+    "order_key": "the order key",
+    "values": "the address",
+    "headers": "headers",
+    "expires": "the expiry",
+}
+"""The compared fields of a delivery apart from its body, with their names in texts."""
+
+
+def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
+    """A changed template of each target apart from its address, such as the name of its files. Deliveries have only
+    the values of the placeholders, not the text around them."""
+    return {
+        name: option
+        for name, new in after.targets.items()
+        if (old := before.targets.get(name)) is not None and type(old.options) is type(new.options)
+        for option in getattr(new.options, "__struct_fields__", ())
+        if option != new.component.main
+        and (was := getattr(old.options, option)) != (now := getattr(new.options, option))
+        and (isinstance(was, Template) or isinstance(now, Template))
+    }
+
+
+def _match(old: Sequence[Sent], new: Sequence[Sent]) -> TargetChange:
+    """Pairs equal deliveries first, so that one more or fewer does not make all later ones differ."""
+    places: dict[int, int] = {}
+    for identify in (_with_metadata, _by_body, _by_nothing) if len(old) + len(new) > 2 else (_by_nothing,):
+        free, taken = defaultdict[object, deque[int]](deque), set(places.values())
+        for at, item in enumerate(new):
+            if at not in taken:
+                free[identify(item)].append(at)
+        for at, item in enumerate(old):
+            if at not in places and (candidates := free[identify(item)]):
+                places[at] = candidates.popleft()
+    pairs = [(old[was], new[now]) for was, now in sorted(places.items())]
+    is_same_set = len(old) == len(new) and all(was.body == now.body for was, now in pairs)
+    is_reordered = is_same_set and [item.body for item in old] != [item.body for item in new]
+    return TargetChange(pairs, len(new) - len(pairs), len(old) - len(pairs), is_reordered)
+
+
+def _with_metadata(sent: Sent) -> object:
+    return sent.body, *(repr(getattr(sent.delivery, name)) for name in _METADATA)
+
+
+def _by_body(sent: Sent) -> object:
+    return sent.body
+
+
+def _by_nothing(sent: Sent) -> object:
+    return None
+
+
+def _compare_failures(before: ReplanResult, after: ReplanResult) -> Iterator[Difference]:
+    """Plans of equally many messages are compared place by place: one part may fail where another no longer does."""
+    plans = list(before.with_inner()), list(after.with_inner())
+    by_place = len(plans[0]) == len(plans[1])
+    old, new = (
+        [((at * by_place, item.route, item.state, item.code), item) for at, item in enumerate(side) if _failed(item)]
+        for side in plans
+    )
+    fresh = Counter(key for key, _ in new) - Counter(key for key, _ in old)
+    for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
+        yield Difference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
+    if mended := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
+        now, was = _destination(after), next(_end_of(item) for key, item in old if key[0] in mended)
+        yield Difference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
+
+
+def _failed(result: ReplanResult) -> bool:
+    return result.state in FAILED_STATES
+
+
+def _describe_failure(result: ReplanResult, mask: Mask) -> tuple[str, ...]:
+    return (mask.text(result.reason),)
+
+
+def _compare_targets(
+    before: ReplanResult, after: ReplanResult, targets: Mapping[str, TargetChange], known: set[DifferenceKind]
+) -> Iterator[Difference]:
+    """The targets that get more or fewer deliveries, apart from those that a `known` failure or its end explains."""
+    more = [name for name, item in targets.items() if item.added and "passes" not in known]
+    fewer = [name for name, item in targets.items() if item.removed and "fails" not in known]
+    gained, lost = (", ".join(name for name in names if not targets[name].pairs) for names in (more, fewer))
+    if gained and lost:
+        yield _moved("elsewhere", Destination(gained), Destination(lost))
+    elif (gained or lost) and not known and not any(item.pairs for item in targets.values()):
+        yield _moved("elsewhere", _destination(after), _destination(before))
+    elif gained:
+        yield Difference("elsewhere", f"also to {gained}", f"also go to {gained}")
+    elif lost:
+        yield Difference("elsewhere", f"no longer to {lost}", f"no longer go to {lost}")
+    for word, names in (("more", more), ("fewer", fewer)):
+        for name in (name for name in names if targets[name].pairs):
+            yield Difference("elsewhere", f"{word} deliveries to {name}", f"make {word} deliveries to {name}")
+
+
+def _sent_by_target(result: ReplanResult) -> defaultdict[str, list[Sent]]:
+    """An event counts as a delivery to its topic, regardless of the subscribers."""
+    found = defaultdict[str, list[Sent]](list)
+    for made in result.with_inner():
+        for item in [NewDelivery(target=made.route)] if _is_event(made) else made.deliveries:
+            found[item.target].append(Sent(item, made.body if item.body is None else item.body.data or b""))
+    return found
+
+
+def _is_event(result: ReplanResult) -> bool:
+    return result.route.startswith(TOPIC_PREFIX)
+
+
+def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
+    """State and reason of all messages without deliveries."""
+    return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
+
+
+def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Difference:
+    effect = f"{after.describe()} instead of {before.describe('going', 'being')}"
+    if kind == "elsewhere" and after.targets and before.targets:
+        effect = f"go {after}, not {before}"
+    return Difference(kind, f"{after}, was {before}", effect)
+
+
+def _destination(result: ReplanResult) -> Destination:
+    targets = sorted(_sent_by_target(result))
+    return Destination(", ".join(targets)) if targets else _end_of(result)
+
+
+def _end_of(result: ReplanResult) -> Destination:
+    """State, code and the reason without its values, so that equal failures have equal texts."""
+    return Destination(state=result.state, why=f"{result.code} {fingerprint(result.reason)}".strip())
