@@ -27,7 +27,8 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     bus.parts.add(ProbeResults())
     lags = bus.parts.add(SourceLags(bus.running, bus.inbound.sources, clock, bus.tasks, workers.number))
     bus.maintenance.add("the size of the store", DiskSampler(store, clock, bus.config.data_folder).sample)
-    bus.maintenance.add("the trend of the backlog", bus.parts.add(BacklogTrend(store, clock)).sample)
+    trend = bus.parts.add(BacklogTrend(store, clock, lambda: bus.outbound.lanes))
+    bus.maintenance.add("the trend of the backlog", trend.sample)
     bus.maintenance.add("the lag of sources", lags.ask_due)
     if not bus.is_test:
         bus.on_start.append(partial(begin, bus))

@@ -209,4 +209,4 @@ def selection_command(request: Mapping[str, Any], verb: str) -> str:
     kind = "messages" if request["kind"] == "delivered" else request["kind"]
     options = [f"--{name} {shlex.quote(request[name])}" for name in SELECTION_OPTIONS if request.get(name)]
     ids = [shlex.quote(name) for name in request.get("ids") or ()]
-    return " ".join([f"esb {kind} {verb}", *(ids or options or ["--all"])])
+    return " ".join([f"esb {kind} {verb}", *(ids or options or ([] if request.get("changed") else ["--all"]))])

@@ -288,8 +288,10 @@ class TargetRequest(TypedDict):
     target: str
 
 
-class LastAnswerRequest(TargetRequest, Withholding):
-    pass
+class LastAnswerRequest(TargetRequest, Withholding, total=False):
+    """With `retried` only deliveries count that wait for another attempt."""
+
+    retried: Flag
 
 
 class TargetAction(TargetRequest, Action):

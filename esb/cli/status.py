@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.client import call_api
-from esb.cli.local_time import format_age, with_local_times
+from esb.cli.local_time import format_age, format_span, with_local_times
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.sources import describe_lag
@@ -90,6 +91,7 @@ def _print_status(response: BusStatus) -> None:
     ]
     print_table(targets, ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"])
     for item in response["targets"]:
+        print_forecast(item["name"], item["waiting"], item.get("pace"))
         if item["in_broker"]:
             verb = "is" if item["in_broker"] == 1 else "are"
             print_line(f"{counted(item['in_broker'], 'delivery', 'deliveries')} to {item['name']} {verb} in the broker")
@@ -105,6 +107,18 @@ def _print_status(response: BusStatus) -> None:
         print_line(f"probe {probe['name']} {'passed' if probe['ok'] else 'FAILED'} at {probe['last']}")
     _print_activity(response)
     print_next({"next": next_command(response)})
+
+
+def print_forecast(target: str, waiting: int, pace: PaceJson | None) -> None:
+    """Prints when a backlog will be empty, or why that is unknown."""
+    if not waiting or not pace:
+        return
+    end = forecast_end(waiting, pace)
+    if end.seconds is None:
+        print_line(f"backlog of {target}: no end is known ({end.basis})")
+    else:
+        when = f"in {format_span(end.seconds)} at the earliest" if end.is_earliest else f"in {format_span(end.seconds)}"
+        print_line(f"backlog of {target}: empty {when} ({end.basis})")
 
 
 def _print_lags(response: BusStatus) -> None:

@@ -13,7 +13,7 @@ from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.operate import print_due
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
-from esb.cli.status import print_open_groups
+from esb.cli.status import print_forecast, print_open_groups
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
@@ -55,6 +55,8 @@ def _print_waiting(response: WaitingList) -> None:
         ],
         ["waiting", "target", "next try", "since", "why", "what to do"],
     )
+    for group in response["groups"]:
+        print_forecast(group["target"], group["waiting"], group.get("pace"))
     print_line()
     rows = [
         [

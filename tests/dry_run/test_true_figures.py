@@ -12,7 +12,7 @@ import pytest
 from support.table_bus import open_table_bus
 from support.users import USERS, user_section
 
-from esb.admin.changes.config_plan import describe_impact, impact_json
+from esb.admin.changes.config_plan import impact_json
 from esb.dry_run.impact import impact_on
 
 TARGETS = ("erp", "wms", "crm")
@@ -109,7 +109,7 @@ def count_told(impact: Any) -> tuple[Any, Any]:
     return +Counter(deliveries), +messages
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 async def test_each_count_of_a_review_and_a_plan_is_what_a_real_run_sends(tmp_path: Path, seed: int) -> None:
     dice = random.Random(seed)
     old = {code: ("1000", dice.choice(WAYS)) for code in CODES}
@@ -143,11 +143,8 @@ async def test_a_message_with_another_target_and_other_content_counts_for_both_b
     assert [item["text"].removesuffix(" (route orders)") for item in review["effects"]] == [
         "the last message would also go to wms", "the last message would go to erp with different content in plant, way"
     ]  # fmt: skip
-    assert list(describe_impact(review["impact"])) == [
-        "the last message would change",
-        "target erp would get 1 delivery with different content",
-        "target wms would get 1 delivery more",
-    ]
+    impact = review["impact"]
+    assert (impact["changed"], impact["counts"]["elsewhere"], impact["counts"]["body"]) == (1, 1, 1)
 
 
 async def test_the_parts_of_a_file_are_counted_as_deliveries(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ async def in_activity(limit: Limit, request: Fields, response: Fields) -> Fields
 
 async def in_last_answer(limit: Limit, request: Fields, response: Fields) -> Fields:
     """The attempt may be one of a route that no longer sends to the target."""
-    attempts = await limit.control.query(part_activity.read_failed_attempts, request["target"], 1)
+    attempts = await limit.control.query(part_activity.read_failed_attempts, request["target"], 1, "retried" in request)
     routes = await read_routes(limit, [delivery for delivery, _ in attempts])
     return {"failed_attempts": response["failed_attempts"] if limit.covers(routes.values()) else []}
 
@@ -156,7 +156,9 @@ async def in_names(limit: Limit, request: Fields, response: Fields) -> Fields:
 async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
     """The reason of a target's backlog is that of its oldest delivery, which may be of another route."""
     groups = [
-        item if limit.covers(limit.senders.get(item["target"], ())) else _only(item, "target", "waiting", "next")
+        item
+        if limit.covers(limit.senders.get(item["target"], ()))
+        else _only(item, "target", "waiting", "next", "pace")
         for item in _of_targets(limit, response["groups"], "target")
     ]
     rounds = of_routes(limit, response["rounds"], "route")

@@ -262,10 +262,10 @@ def describe_fields(group: DifferenceGroupJson) -> str:
 
 
 def _describe_targets(impact: ImpactJson) -> Iterator[str]:
-    """The sums for each target, unless the only group has the same number."""
+    """The sums for each target, unless the groups have the same numbers."""
     targets, groups = sorted(impact.get("targets", ()), key=lambda item: item["name"]), impact["groups"]
     numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
-    for item in () if len(groups) == 1 and numbers == {groups[0]["count"]} else targets:
+    for item in () if numbers <= {group["count"] for group in groups} else targets:
         counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
         parts = [f"{counted(count, 'delivery', 'deliveries')} {words}" for words, count in counts.items() if count]
         yield f"target {item['name']} would get {' and '.join(parts)}"

@@ -6,10 +6,11 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
+from contextlib import suppress
+from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -31,6 +32,7 @@ from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
+from esb.engine.store.sqlite.selects import select_value
 from esb.errors import BodyDamaged, NotReady
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
 from esb.message.diff import describe_changes
@@ -41,12 +43,13 @@ Verdict = Literal["changes", "same", "elsewhere", "passes", "fails", "untried"]
 """changes: the target gets other content. same: it gets the same again. elsewhere: other targets get the message, or
 none. passes: a message that ended in planning gets through. fails: planning fails. untried: the body was pruned, or
 this configuration does not run the route here."""
+_PARENT: Final = "SELECT parent FROM message WHERE id = ? AND made IN ('route', 'part') AND edited IS NULL"
 
 
 class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
     it was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's
-    edit."""
+    edit. With `is_partial` the steps that have made its message of another one did not run again."""
 
     id: str
     route: str
@@ -58,11 +61,13 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     outputs: tuple[EncodedOutput, ...] = ()
     is_edited: bool = False
     edited_body: bytes | None = None
+    is_partial: bool = False
 
 
 class StoredItem(Struct, frozen=True):
     """The stored data that a trial needs. `sent` is None for a message that ended in planning. `edited_at` is the time
-    of the last edit of a delivery."""
+    of the last edit of a delivery. A delivered one has the `origins` of which its message was made, the nearest
+    first."""
 
     letter: DeadLetter
     message: OpenMessage
@@ -70,6 +75,7 @@ class StoredItem(Struct, frozen=True):
     store: Path
     edited_at: float | None = None
     sent_sha256: bytes | None = None
+    origins: tuple[OpenMessage, ...] = ()
 
     @property
     def has_unsent_edit(self) -> bool:
@@ -79,16 +85,62 @@ class StoredItem(Struct, frozen=True):
 
 def read_stored(db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]]) -> list[StoredItem]:
     """Reads the rows of deliveries, and of messages (True). Pruned rows are left out."""
-    found = []
+    found, read_origins = [], cache(partial(_read_origins, db, store))
     for row, is_message in rows:
         letter = read_by_row(db, "message" if is_message else "delivery", row)
         if letter is not None:
             sent = None if is_message else read_deliveries(db, (row,))[0]
             (message,) = messages_with_answers(db, [sent.message if sent else row], partial(body_file_of, store))
             sha256 = body_sha256(db, sent.body_file) if sent and sent.body_file else None
-            found.append(StoredItem(letter, message, sent, store, sent_sha256=sha256))
+            is_delivered = sent is not None and letter.state == "delivered"
+            origins = read_origins(select_value(db, _PARENT, (message.row,))) if is_delivered else ()
+            found.append(StoredItem(letter, message, sent, store, sent_sha256=sha256, origins=origins))
     edits = last_action_times(db, "edit", [f"delivery {item.letter.id}" for item in found if item.letter.edited])
     return [replace(item, edited_at=edits.get(f"delivery {item.letter.id}")) for item in found]
+
+
+def _read_origins(db: sqlite3.Connection, store: Path, row: int | None) -> tuple[OpenMessage, ...]:
+    """This message, and those that were split or handed over to make it. A corrected message is the last."""
+    found: list[OpenMessage] = []
+    while row is not None:
+        found += messages_with_answers(db, [row], partial(body_file_of, store))
+        row = select_value(db, _PARENT, (row,))
+    return tuple(found)
+
+
+class _OriginPlans:
+    """Plans a message from its origin, whose steps may have put a wrong value into it."""
+
+    def __init__(self, replanner: Replanner) -> None:
+        self.replanner = replanner
+        self._uid = ""
+        self._plans: dict[str, ReplanResult] = {}
+        self._seen = SeenMessages()
+
+    def plan(self, item: StoredItem, mask: Mask) -> tuple[ReplanResult, Mask, bool]:
+        """The plan, the mask with its hidden values, and whether earlier steps could not run again."""
+        origin = self._find_origin(item)
+        if origin is not item.message:
+            if origin.uid != self._uid:
+                self._plan_origin(origin)
+            if (found := self._plans.get(item.message.uid)) is not None:
+                return found, self._seen.hidden_by(mask), False
+        result = self.replanner.plan(item.message, seen := SeenMessages())
+        return result, seen.hidden_by(mask), origin is not item.message or item.message.made == "gathered"
+
+    def _find_origin(self, item: StoredItem) -> OpenMessage:
+        """The first message, or its part if it was only read and split."""
+        chain = (item.message, *item.origins)
+        planner = self.replanner.planners.get(chain[-1].route)
+        if len(chain) > 1 and chain[-2].made == "part" and planner and (planner.route.split_index or 0) <= 1:
+            return chain[-2]
+        return chain[-1]
+
+    def _plan_origin(self, origin: OpenMessage) -> None:
+        self._uid, self._plans, self._seen = origin.uid, {}, SeenMessages()
+        if origin.body is not None or origin.body_file is not None:
+            with suppress(KeyError, OSError, BodyDamaged):
+                self._plans = {plan.uid: plan for plan in self.replanner.plan(origin, self._seen).with_inner()}
 
 
 def try_stored(
@@ -96,9 +148,10 @@ def try_stored(
 ) -> Iterator[DeliveryTrial]:
     """Yields the trial of each item. `replanner` is None where the route does not run. With `as_sent` deliveries keep
     their content."""
+    plans = None if replanner is None else _OriginPlans(replanner)
     for item in items:
         try:
-            yield _try_item(item, replanner, mask, as_sent)
+            yield _try_item(item, plans, mask, as_sent)
         except KeyError:
             why = f"the configuration does not run route {item.letter.route} here"
             yield _new_trial(item.letter, mask, "untried", (why,))
@@ -106,7 +159,7 @@ def try_stored(
             yield _new_trial(item.letter, mask, "untried", (str(error),))
 
 
-def _try_item(item: StoredItem, replanner: Replanner | None, mask: Mask, as_sent: bool) -> DeliveryTrial:
+def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent: bool) -> DeliveryTrial:
     letter, message, sent = item.letter, item.message, item.sent
     if sent is not None and as_sent:
         output = EncodedOutput(_sent_body(sent, item), sent.media)
@@ -116,17 +169,16 @@ def _try_item(item: StoredItem, replanner: Replanner | None, mask: Mask, as_sent
         return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
     if message.body is None and message.body_file is None:
         raise FileNotFoundError("its body is deleted")
-    if replanner is None:
+    if plans is None:
         raise KeyError(message.route)
-    result = replanner.plan(message, seen := SeenMessages())
-    mask = seen.hidden_by(mask)
+    result, mask, is_partial = plans.plan(item, mask)
     if sent is None:
         trial = _message_trial(letter, result, mask)
     else:
         # A damaged output is only compared: the replay replaces it.
         before = _sent_body(sent, replace(item, sent_sha256=None))
-        trial = _compare(item, sent, before, result, replanner, mask)
-    return replace(trial, edited_body=result.content() if letter.edited else None)
+        trial = _compare(item, sent, before, result, plans.replanner, mask)
+    return replace(trial, edited_body=result.content() if letter.edited else None, is_partial=is_partial)
 
 
 def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
@@ -245,12 +297,18 @@ class Planning(Struct, frozen=True):
         return [_check_runs(trial, self.config, running) for trial in trials]
 
 
+def _first_route(config: Config, item: StoredItem) -> str:
+    """The route in which the planning of an item begins."""
+    routes = (origin.route for origin in reversed(item.origins))
+    return next((name for name in routes if name in config.routes.keys() - config.stopped_routes), item.message.route)
+
+
 async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
     """The trial of each item that still exists, in the same order."""
     bus, mask = control.require_bus(), build_mask(planning.config)
     stored = await control.query(read_stored, bus.store.folder, [(item.row, item.is_message) for item in items])
     trials: list[DeliveryTrial] = []
-    for route, group in groupby(stored, lambda item: item.message.route):
+    for route, group in groupby(stored, partial(_first_route, planning.config)):
         some = list(group)
         try:
             async with control.past_configs.open_rerun(planning.config, route, planning.registry) as replanner:

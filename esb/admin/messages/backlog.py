@@ -11,12 +11,15 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, NewestFirst, OldestFirst
 from esb.admin.messages.waiting_reasons import Halt, WaitJson, WaitReason, explain_delivery, explain_unplanned
+from esb.admin.monitoring.backlog_forecast import PaceJson, list_breaks
+from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.request_parsing import parse_limit, parse_only_routes
 from esb.admin.request_types import WaitingRequest
 from esb.admin.serializers import DeliveryJson, MessageJson, WithNext, delivery_json, format_time, message_json
 from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
+from esb.config.sections.expressions import bus_time_zone
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.staged.store.aggregates import read_open_groups
@@ -39,6 +42,7 @@ class TargetBacklog(TypedDict):
     target: Identity[str]
     waiting: int
     next: str | None
+    pace: PaceJson
     why: NotRequired[str]
     since: NotRequired[str | None]
     until: NotRequired[str | None]
@@ -117,8 +121,28 @@ class Backlog:
             "target": item.target,
             "waiting": item.waiting,
             "next": self._next_attempt(item, halts),
+            "pace": self.measure_pace(item.target, halts.get(item.target)),
         }
         return backlog if waits is None else {**backlog, **waits}
+
+    def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:
+        """The basis of the estimate for a backlog."""
+        spec, now = self._config.targets.get(target), self._now
+        trend = None if self._bus is None else self._bus.parts[BacklogTrend]
+        resumes = halt.until if halt is not None and halt.kind in ("person", BY_OPENING_HOURS) else None
+        is_halted = spec is None or trend is None or (halt is not None and resumes is None)
+        is_failing = not is_halted and halt is None and self._is_failing(target)
+        return {
+            "at": now,
+            "shrinkage_per_s": 0.0 if trend is None else trend.shrinkage_per_s(target),
+            "watched_s": 0.0 if trend is None else trend.watched_s(target),
+            "limit_per_s": 0.0 if spec is None or spec.limit is None else spec.limit.per_second,
+            "breaks": list_breaks(spec.window if spec else None, resumes or now, now, bus_time_zone(self._config)),
+            "obstacle": "nothing is sent now" if is_halted else "the target fails" if is_failing else "",
+        }
+
+    def _is_failing(self, target: str) -> bool:
+        return self._bus is not None and bool(self._bus.outbound.lanes[target].flow.failure_summary)
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
         """The time of the next delivery; None while the target is halted without an end, or nothing has a due time."""

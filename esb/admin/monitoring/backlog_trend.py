@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from itertools import takewhile
 from typing import Final
 
 from esb.clock import Clock
+from esb.engine.delivery.lane import Lane
 from esb.engine.store.store import Store
 
 MAX_SAMPLES: Final = 12
@@ -25,7 +27,9 @@ def shrinkage_per_s(samples: Iterable[tuple[float, int]], now: float, count: int
 class BacklogTrend:
     """A job of the maintenance. The rate is net of new deliveries, so that it predicts when the backlog is gone."""
 
-    def __init__(self, store: Store, clock: Clock) -> None:
+    def __init__(self, store: Store, clock: Clock, lanes: Callable[[], Mapping[str, Lane]]) -> None:
+        self._lanes = lanes
+        self._paused_at: dict[str, float] = {}
         self._store = store
         self._clock = clock
         self._samples: deque[tuple[float, Mapping[str, int]]] = deque(maxlen=MAX_SAMPLES)
@@ -35,6 +39,7 @@ class BacklogTrend:
         """Remembers the present backlog."""
         now, counts = self._clock.now(), self._store.backlog.count_waiting()
         self._samples.append((now, counts))
+        self._paused_at |= {name: now for name, lane in self._lanes().items() if lane.flow.pause is not None}
         peaks = self._peaks.setdefault(int(now // 60), {})
         peaks |= {target: count for target, count in counts.items() if count > peaks.get(target, 0)}
         if len(self._peaks) > HISTORY_MINUTES + 1:
@@ -43,6 +48,12 @@ class BacklogTrend:
     def series(self, target: str) -> dict[str, int]:
         """The largest backlog of each minute that had one, by the number of the minute since 1970."""
         return {str(minute): peaks[target] for minute, peaks in self._peaks.items() if target in peaks}
+
+    def watched_s(self, target: str) -> float:
+        """For how much of the last minute the target has had a backlog, and no pause."""
+        times = [at for at, _ in takewhile(lambda sample: sample[1].get(target), reversed(self._samples))]
+        times = [at for at in times if at > self._paused_at.get(target, 0.0)]
+        return self._clock.now() - times[-1] if times else 0.0
 
     def shrinkage_per_s(self, target: str) -> float:
         """Deliveries a second since the largest backlog of the last minute."""

@@ -69,10 +69,11 @@ async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> L
     """The beginning of the response to the newest failed attempt of each store, the newest first."""
     await control.check_known("target", request["target"])
     redactor, details = masking_redactor(control.config, request), details_reader(control)
+    attempts = await control.query(part_activity.read_failed_attempts, request["target"], 1, "retried" in request)
     return {
         "failed_attempts": [
             {"at": format_time(item.at), "answer": await details.read_answer(delivery, redactor)}
-            for delivery, item in await control.query(part_activity.read_failed_attempts, request["target"], 1)
+            for delivery, item in attempts
         ]
     }
 

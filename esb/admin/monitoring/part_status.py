@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
+from esb.admin.monitoring.backlog_forecast import PaceJson
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store.part_activity import read_last_messages
@@ -99,6 +100,7 @@ class TargetFailures(TypedDict):
 
 class TargetStatus(TargetCounts, TargetFailures):
     halt: HaltJson | None
+    pace: PaceJson | None
 
 
 class StoredFigures(Struct, frozen=True):
@@ -167,11 +169,13 @@ def _pause_reason(spec: RouteSpec, stored: str | None, states: Sequence[SourceSt
 
 def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatus]:
     """The targets of the configuration, then removed ones that the store still knows."""
+    waiting = {name for name, figures in stored.targets.items() if figures.waiting}
     return [
         {
             **_target_figures(control, name, stored),
             **_failure_status(control, name, stored),
             "halt": halt_json(name, stored.halts.get(name)),
+            "pace": control.backlog.measure_pace(name, stored.halts.get(name)) if name in waiting else None,
         }
         for name in dict.fromkeys([*control.config.targets, *control.config.absent_targets, *stored.targets])
     ]

@@ -45,7 +45,8 @@ _FAILED = f"""SELECT m.uid, d.nr, d.round, a.n, a.at, a.node, a.class, a.code, a
 SELECT delivery AS id FROM (SELECT delivery FROM attempt ORDER BY delivery DESC LIMIT {SEARCHED_ATTEMPTS})
 UNION {_RETRIES % "ASC"} UNION {_RETRIES % "DESC"}) chosen
 CROSS JOIN delivery d ON d.id = chosen.id CROSS JOIN message m ON m.id = d.message
-CROSS JOIN attempt a ON a.delivery = d.id WHERE d.target = :target ORDER BY a.at DESC, d.id DESC LIMIT :limit"""
+CROSS JOIN attempt a ON a.delivery = d.id WHERE d.target = :target AND (NOT :retried OR d.state = 'due')
+ORDER BY a.at DESC, d.id DESC LIMIT :limit"""
 
 
 class LastMessage(Struct, frozen=True):
@@ -88,9 +89,12 @@ def read_hours(db: sqlite3.Connection, book: str, name: str, first_hour: int) ->
     return hours
 
 
-def read_failed_attempts(db: sqlite3.Connection, target: str, limit: int) -> list[tuple[str, AttemptRow]]:
-    """Recent failed attempts with the id of their delivery, the newest first."""
-    rows = db.execute(_FAILED, {"target": target, "limit": limit}).fetchall()
+def read_failed_attempts(
+    db: sqlite3.Connection, target: str, limit: int, retried: bool = False
+) -> list[tuple[str, AttemptRow]]:
+    """Recent failed attempts with the id of their delivery, the newest first. With `retried` only those of deliveries
+    that wait for another attempt."""
+    rows = db.execute(_FAILED, {"target": target, "limit": limit, "retried": retried}).fetchall()
     return [
         (
             delivery_id(uid, target, nr, round),

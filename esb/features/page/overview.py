@@ -10,12 +10,14 @@ from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.held.dead_letter_commands import HeldList
 from esb.admin.monitoring.status import BusStatus
 from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import GroupJson, NamedTime
+from esb.features.page.answers import with_answers
 from esb.features.page.figures import Overview, Row, build_overview, filter_rows, has_held
 from esb.features.page.problems import Problem, list_problems
 from esb.features.page.visit import Visit
@@ -88,6 +90,7 @@ async def show_overview(visit: Visit) -> web.Response:
     if not visit.principal.sees_routes:
         return visit.redirect(visit.list_menu()[""][0].address)
     overview, query = await read_overview(visit), visit.request.query
+    overview = replace(overview, problems=await with_answers(visit, overview.problems))
     text = query.get("filter", "")
     routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)
     return visit.render(

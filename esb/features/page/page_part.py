@@ -44,6 +44,8 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """Forms on the page of this message."""
     route_facts: Callable[[Visit, str], Awaitable[Mapping[str, Section]]] | None = None
     """Facts about the route with this name, by their titles."""
+    target_section: Callable[[Visit, str], Awaitable[Section]] | None = None
+    """Shown on the page of the target with this name."""
 
 
 @cache

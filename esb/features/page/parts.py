@@ -17,6 +17,7 @@ from esb.admin.operation.pauses import Paused, Resumed
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
+from esb.features.page.answers import with_answers
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
@@ -73,6 +74,7 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
         or item.component == f"{scope}.{name}"
         or (scope == "route" and any(route["name"] == name for route in item.routes))
     ]
+    problems = await with_answers(visit, problems)
     return {
         "overview": overview, "row": row, "part": row.status, "problems": problems, "activity": activity, "spec": spec
     }  # fmt: skip

@@ -37,9 +37,16 @@ _PAGES: Final = {
 _SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
 
 
+class Answer(Struct, frozen=True):
+    """The beginning of a target's response; empty for a user who may not see it."""
+
+    text: str
+
+
 class Problem(Struct, frozen=True, kw_only=True):
     """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
-    up, `impact` says that in words. `page` is the text and the address of the link to its details."""
+    up, `impact` says that in words. `page` is the text and the address of the link to its details. `cause`
+    selects the failed attempts or the held items whose `answer` explains it."""
 
     id: str
     severity: str
@@ -53,6 +60,8 @@ class Problem(Struct, frozen=True, kw_only=True):
     advice: str = ""
     messages: int = 0
     impact: str = ""
+    cause: Mapping[str, str] = {}
+    answer: Answer | None = None
 
     @property
     def needs_shell(self) -> bool:
@@ -141,14 +150,18 @@ def _from_incident(
 
 def _with_target(problem: Problem, target: TargetStatus) -> Problem:
     halt, waiting = target.get("halt"), target["waiting"]
+    cause = {"target": target["name"]}
     if halt is not None and halt["why"] == problem.reason:
+        cause = cause if halt["kind"] in ("bus", "probed") else {}
         advice = "" if halt["do"] == problem.command else halt["do"]
     else:
+        cause = {**cause, "retried": "1"} if target.get("failing") and problem.severity == "failing" else {}
         advice = _RETRY_ADVICE if target.get("failing") else ""
     return replace(
         problem,
         since=problem.since or (target["oldest"] if target.get("failing") else None),
         advice=advice,
+        cause=cause,
         messages=waiting,
         impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "Nothing waits",
     )
@@ -161,8 +174,10 @@ def _with_held(
     count, largest = sum(group["count"] for group in groups), max(groups, key=lambda group: group["count"])
     names = dict.fromkeys(group["route"] for group in groups)
     others = f" (and {format_count(len(groups) - 1, 'other cause')})" if groups[1:] else ""
+    cause = {"kind": kind, "group": largest["group"], "route": largest["route"], "target": name}
     return replace(
         problem,
+        cause=cause if scope == "target" else {},
         title=f"{scope.capitalize()} {name} has {format_count(count, noun)}",
         reason=largest["reason"] + others,
         since=min(group["first"] for group in groups),

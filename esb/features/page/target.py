@@ -12,14 +12,14 @@ from msgspec import Struct
 
 from esb.admin.access.route_scope import ALL_ROUTES
 from esb.admin.messages.backlog import WaitingList
-from esb.admin.monitoring.part_activity import LastAnswer
+from esb.admin.monitoring.backlog_forecast import forecast_end
 from esb.admin.monitoring.part_status import TargetStatus
 from esb.admin.operation.targets import Probed, Retried
-from esb.admin.request_parsing import WITHHELD
-from esb.features.page.formats import format_count, format_duration, format_number
+from esb.features.page.formats import format_count, format_duration
+from esb.features.page.page_part import list_parts
 from esb.features.page.parts import done, part_url, pause_part, read_part
 from esb.features.page.rendering import command
-from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.page.visit import Notice, Visit
 from esb.features.page.waiting_update import read_outdated
 
 RANGES: Final = {"20m": ("20 minutes", 20), "1h": ("1 hour", 60), "6h": ("6 hours", 360), "24h": ("24 hours", 1440)}
@@ -53,18 +53,14 @@ def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: 
     return BacklogChart(name, " ".join(f"{x},{y}" for x, y in points), points[0][0], peak, (top, top // 2, 0), times)
 
 
-def estimate_end(target: TargetStatus, shrinkage_per_s: float) -> tuple[str, str]:
+def estimate_end(target: TargetStatus) -> tuple[str, str]:
     """Estimates when the backlog will be empty, and names the basis of the estimate."""
-    if not target["waiting"]:
-        return "Now", "nothing waits"
-    if target["halt"]:
-        return "Unknown", "nothing is sent now"
-    if target["failing"]:
-        return "Unknown", "the target fails"
-    if shrinkage_per_s <= 0:
-        return "Unknown", "the backlog does not shrink"
-    seconds = max(1, round(target["waiting"] / shrinkage_per_s))
-    return f"in {format_duration(seconds)}", f"{format_number(shrinkage_per_s * 60)} fewer a minute"
+    if not target["waiting"] or not (pace := target.get("pace")):
+        return ("Unknown", "its rate is not measured") if target["waiting"] else ("Now", "nothing waits")
+    end = forecast_end(target["waiting"], pace)
+    if end.seconds is None:
+        return "Unknown", end.basis
+    return f"in {format_duration(end.seconds)}", "at the earliest: " * end.is_earliest + end.basis
 
 
 async def show_target(visit: Visit, **more: Any) -> web.Response:
@@ -79,25 +75,15 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
         "target.html",
         chart=draw_backlog(activity["backlog"], started, part["waiting"], visit.site.now(), wanted),
         ranges=RANGES,
-        answer=await _read_last_answer(visit, name) if values["problems"] or part["retrying"] else None,
+        sections=[await item.target_section(visit, name) for item in list_parts() if item.target_section],
         deliveries=waiting["deliveries"],
         next_try=next((item["next"] for item in waiting["groups"]), None),
-        estimate=estimate_end(values["part"], values["activity"]["shrinkage_per_s"]),
+        estimate=estimate_end(part),
         attempts=values["activity"]["failed_attempts"][:SHOWN_ROWS],
         outdated=await read_outdated(visit, name) if values["part"]["waiting"] else None,
         **values,
         **more,
     )
-
-
-async def _read_last_answer(visit: Visit, name: str) -> Mapping[str, object] | None:
-    """None when the newest failed attempt had no response, or its view cannot be recorded."""
-    try:
-        response = await visit.get(LastAnswer, "/last-answer", target=name)
-    except Refused:
-        return None
-    attempts, shown = response["failed_attempts"], response.get(WITHHELD) is False
-    return {**attempts[0], "shown": shown} if attempts and attempts[0]["answer"] else None
 
 
 async def pause(visit: Visit) -> web.Response:

@@ -69,12 +69,14 @@ def as_cell(value: Any) -> Any:
 
 class Field(Struct, omit_defaults=True):
     """One field: in how many messages it had a value, in all (`full`) and in this block (`late`); its types, and the
-    hashes of its values while there are few (None: there are many)."""
+    hashes of its values while there are few (None: there are many). `reported` is the share of messages without it
+    that was reported last, until the share is usual again."""
 
     full: int = 0
     late: int = 0
     types: set[str] = set()
     values: set[bytes] | None = set()
+    reported: float | None = None
 
 
 class Baseline(Struct, omit_defaults=True):
@@ -153,7 +155,11 @@ class Baseline(Struct, omit_defaults=True):
             if known and before > 0 and field.full > field.late:  # else it is reported as new
                 was, share = 1 - (field.full - field.late) / before, 1 - field.late / BLOCK_MESSAGES
                 text = f"{place} is missing in {share:.0%} of messages, was {was:.0%}"
-                self._add_news(abs(share - was) > MIN_SHARE_CHANGE, text, now)
+                if abs(share - was) <= MIN_SHARE_CHANGE:
+                    field.reported = None
+                elif field.reported is None or abs(share - field.reported) > MIN_SHARE_CHANGE:
+                    field.reported = share
+                    self._add_news(True, text, now)
             field.late = 0
 
     def compare_volume(self, counts: Mapping[int, int], hour: int, now: float) -> None:

@@ -36,6 +36,8 @@ class ReplayResult(TypedDict, total=False):
     others: list[str]
     has_more: bool
     not_kept: int
+    partly_compared: int
+    only_changed: bool
     replaces_edits: int
     next: str
     phase: str

@@ -41,6 +41,7 @@ from esb.features.replay.trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     TrialJson,
+    check_changed,
     count_replaced_edits,
     count_unstored,
     count_verdicts,
@@ -191,6 +192,7 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     if not _NAME.fullmatch(name):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
     parse_required_selection(request)
+    check_changed(request, through)
     rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
     wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
     command = f"esb replays show {name}"
@@ -221,7 +223,7 @@ def parse_option(kind: type[U], option: str, text: str) -> U:
 
 
 def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
-    selection = {name: request[name] for name in (*SELECTION_OPTIONS, ONLY_ROUTES) if request.get(name)}
+    selection = {name: request[name] for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed") if request.get(name)}
     ids = request.get("ids") or ()
     return selection | ({"ids": list(ids[:MAX_RECORDED_IDS])} if ids and not request.get("all") else {})
 
@@ -270,5 +272,6 @@ def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> Replay
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.selected - run.replayed - run.had - run.skipped,
-        "command": f"{selection_command({'kind': run.kind, **run.selection}, 'replay')} --through {run.through}",
+        "command": f"{selection_command({'kind': run.kind, **run.selection}, 'replay')} --through {run.through}"
+        + " --changed" * ("changed" in selection),
     }  # fmt: skip

@@ -160,7 +160,8 @@ class ReplayJob:
             raise _Ended("halted", "the configuration has changed since the replay began")
         if self._run.through in ("now", "sent"):  # new rows of a lookup make a new configuration with the same name
             planning = Planning(self._bus.config, self._bus.registry, planning.as_sent)
-        ready = [item for item in await try_items(control, planning, items) if is_sent(item, self._run.kind)]
+        sends = partial(is_sent, kind=self._run.kind, only_changed="changed" in self._run.selection)
+        ready = list(filter(sends, await try_items(control, planning, items)))
         for name, halt in (await read_halts(control, ready)).items():
             raise _Ended("halted", f"{name} accepts nothing now, {halt['why']}")
         deliveries = {

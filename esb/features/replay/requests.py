@@ -19,6 +19,32 @@ class StartReplayRequest(Named, SelectingAll, Action, total=False):
     wait: str
     configuration: str
     total: str
+    changed: bool
+
+
+class ListingChanged(Limited, Withholding, total=False):
+    since: str
+    until: str
+
+
+class ResendChanged(Named, Action, total=False):
+    since: str
+    until: str
+    last: str
+    configuration: str
+    total: str
+    rate: str
+
+
+class ChangedRequest(ListingChanged, total=False):
+    target: Required[str]
+    route: str
+    recent: int
+
+
+class ResendChangedRequest(ResendChanged, total=False):
+    target: Required[str]
+    route: str
 
 
 class SendAgainRequest(Action, Withholding, total=False):

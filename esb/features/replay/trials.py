@@ -82,8 +82,16 @@ def check_through(through: str) -> str:
     return through
 
 
-def is_sent(trial: DeliveryTrial, kind: str) -> bool:
+def check_changed(request: Mapping[str, Any], through: str) -> None:
+    """Raises BadRequest."""
+    if request.get("changed") and through == "sent":
+        raise BadRequest("--changed compares with a new plan; write --through now or plan:HASH")
+
+
+def is_sent(trial: DeliveryTrial, kind: str, *, only_changed: bool = False) -> bool:
     """Whether a replay of this kind sends the item."""
+    if only_changed:
+        return trial.verdict == "changes"
     verdicts = SENT_VERDICTS.get(kind, ("changes", "same", "elsewhere"))
     return trial.verdict == "passes" or (trial.verdict in verdicts and bool(trial.outputs))
 

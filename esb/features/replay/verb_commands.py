@@ -7,6 +7,7 @@ import asyncio
 import base64
 import secrets
 import shlex
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -17,6 +18,7 @@ import click
 import msgspec
 from click.core import ParameterSource
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.request_parsing import KINDS, BadRequest, parse_selection, selection_command
@@ -37,6 +39,7 @@ from esb.features.replay.trials import (
     DEFAULT_RATE,
     DEFAULT_WAIT,
     VERDICT_WORDS,
+    check_changed,
     check_through,
     count_replaced_edits,
     count_unstored,
@@ -65,6 +68,8 @@ MAX_DELIVERIES = 10_000
 """Deliveries in one replay."""
 MAX_SHOWN = 20
 """Deliveries that are printed."""
+_LEFT_OUT_WORDS = {"same": "have the same content as before: left out", "elsewhere": "have other targets now: left out"}
+"""The verdicts that read otherwise with `--changed`."""
 
 
 def send_again(
@@ -160,6 +165,7 @@ def replay_options(command: Any) -> Any:
     metavar="HASH",
     help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
 )
+@click.option("--changed", is_flag=True, help="Only deliveries whose content would be different now.")
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
 @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
 @replay_options
@@ -176,10 +182,14 @@ def replay_messages(
     if name is not None:
         send_again(file or context.obj, name, which, {"through": through or "now", "dry": diff, "reason": why}, as_json)
         return
-    if not (which["route"] and which["target"]):
+    if not (which["changed"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
     options = ReplayOptions(through or "now", diff, rate, wait, why)
-    words = " ".join(f"--{key} {shlex.quote(value)}" for key, value in which.items() if value and key != "first_time")
+    words = " ".join(
+        f"--{key.replace('_', '-')}" + ("" if value is True else f" {shlex.quote(value)}")
+        for key, value in which.items()
+        if value
+    )
     run_replay(file or context.obj, {**which, "kind": "delivered"}, options, as_json, f"esb messages replay {words}")
 
 
@@ -224,6 +234,7 @@ def run_replay(
     if request.get("since") or request.get("until"):
         request = read_typed_times(request, load_config(file)[0])
     trials, unstored, others = _try_deliveries(file, request, options.through)
+    only_changed = bool(request.get("changed"))
     if not trials:
         hint = (
             f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
@@ -232,11 +243,15 @@ def run_replay(
         )
         hint += f"; {_describe_unstored(unstored)}" if unstored else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
+    counts, partly = count_verdicts(trials), sum(item.is_partial and item.verdict == "same" for item in trials)
+    trials = [item for item in trials if item.verdict == "changes"] if only_changed else trials
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
     response: ReplayResult = {
         "deliveries": [trial_json(item) for item in trials],
-        "counts": count_verdicts(trials),
+        "counts": counts if only_changed else count_verdicts(trials),
+        "partly_compared": partly,
+        "only_changed": only_changed,
         "others": others,
         "has_more": has_more,
         "not_kept": unstored,
@@ -244,16 +259,14 @@ def run_replay(
     if options.diff:
         record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
-        response["next"] = f"{command} --through {options.through}" if ready else "esb status"
-        if request["kind"] not in ("delivered", "waiting") and all(item.verdict == "same" for item in ready):
-            response["next"] = f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
+        response["next"] = _next_after_diff(f"{command} --through {options.through}", request, trials, ready)
     elif request["kind"] == "waiting":
         response |= _replan(file, request["target"], ready, options)
         response["next"] = f"esb waiting --target {request['target']}"
     else:
         _check_halts(file, ready)
         response |= _send(file, request, ready, options)
-        more = " --first-time" if request["kind"] == "delivered" else ""
+        more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
         response["next"] = (
             f"{command} --through {options.through}{more}" if response["left"] or has_more else "esb status"
@@ -262,6 +275,21 @@ def run_replay(
             response["next"] = f"esb waiting --target {response['open'][0]['target']}"
     print_response(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
     print_next(response)
+    _check_outcome(response)
+
+
+def _next_after_diff(
+    command: str, request: Mapping[str, Any], trials: Sequence[DeliveryTrial], ready: Sequence[DeliveryTrial]
+) -> str:
+    is_same = all(item.verdict == "same" for item in ready)
+    if request["kind"] not in ("delivered", "waiting") and is_same:
+        return f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
+    if request["kind"] == "delivered" and not is_same and not request["changed"]:
+        return f"{command} --changed"
+    return command if ready else "esb status"
+
+
+def _check_outcome(response: ReplayResult) -> None:
     if response.get("failed"):
         raise CommandError("the replay stopped at the first delivery that failed again", 1)
     if response.get("open"):
@@ -299,6 +327,7 @@ def _try_deliveries(
 
     try:
         parse_selection(request)
+        check_changed(request, through)
         with _open_planning(file, through) as (planning, running), silence_logging():
             trials, unstored = asyncio.run(_try_stores(planning, running, request))
             others = read_other_nodes(planning.config.data_folder)
@@ -318,15 +347,23 @@ async def _try_stores(
     from esb.engine.store.reader import open_reader
     from esb.engine.store.sqlite.locations import find_stores
 
-    config, trials, unstored = planning.config, [], 0
+    config, trials, unstored = planning.config, list["DeliveryTrial"](), 0
+    limit = sys.maxsize if request.get("changed") else MAX_DELIVERIES + 1
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)
-                rows = [(item.row, item.is_message) for item in reader.query(select_items, request, MAX_DELIVERIES + 1)]
-                stored = (item for row in rows for item in reader.query(read_stored, store, [row]))
-                trials += await planning.try_all(stored, replanner, build_mask(config), running)
+                rows = [(item.row, item.is_message) for item in reader.query(select_items, request, limit)]
+                for start in range(0, len(rows), BATCH_SIZE):
+                    batch = rows[start : start + BATCH_SIZE]
+                    stored = (item for row in batch for item in reader.query(read_stored, store, [row]))
+                    found = await planning.try_all(stored, replanner, build_mask(config), running)
+                    trials += map(_without_unsent_body, found) if request.get("changed") else found
     return trials, unstored
+
+
+def _without_unsent_body(trial: DeliveryTrial) -> DeliveryTrial:
+    return trial if trial.verdict == "changes" else replace(trial, outputs=(), edited_body=None)
 
 
 @contextmanager
@@ -404,7 +441,10 @@ def _print_counts(response: ReplayResult) -> None:
     may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
     for verdict, n in response["counts"].items():
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
-        print_line(f"{n} {VERDICT_WORDS[verdict]}{warning}")
+        words = _LEFT_OUT_WORDS.get(verdict) if response["only_changed"] else None
+        print_line(f"{n} {words or VERDICT_WORDS[verdict]}{warning}")
+    if count := response["partly_compared"]:
+        print_line(f"! {count} of the same were made of another message, whose steps could not run again")
     if response["has_more"]:
         print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
     if response["not_kept"]:

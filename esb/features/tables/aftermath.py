@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from collections import defaultdict
 from functools import partial
+from typing import Final
 
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
 from esb.admin.changes.waiting_update import compare_all, update_all
@@ -29,20 +30,22 @@ from esb.features.tables.editing import read_contents
 from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes
 from esb.features.tables.history import TableChange
 from esb.features.tables.requests import ChangeAction, ChangeRequest
-from esb.features.tables.responses import Affected, Finished
+from esb.features.tables.responses import Affected, Finished, replay_prefix
 from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version, running_replanner
 
+OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
 
-def _dependent_routes(table: Table) -> set[str]:
+
+def dependent_routes(table: Table) -> set[str]:
     """The routes whose deliveries may depend on the table."""
     return set(RouteGraph(table.config.routes, DIRECT_EDGES).paths(() if table.kind == "holidays" else table.routes))
 
 
 def targets_of(table: Table, before: bytes = b"") -> list[str]:
     """The targets whose deliveries may depend on the table, or on its earlier content. Blocks."""
-    config, routes = table.config, _dependent_routes(table)
+    config, routes = table.config, dependent_routes(table)
     names = {to.target or "" for route in routes for to in config.routes[route].recipients}
     if before and table.kind == "routing" and (at := (file := table.read(before)).column_index("to")) is not None:
         names |= {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
@@ -69,10 +72,10 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
         targets, notes, warnings = await _changed_targets(control, table, change.id), [], []
         if change.update:
             reports = await update_all(
-                control, targets, OperatorAction(what="replan", actor=actor, why=why), _dependent_routes(table)
+                control, targets, OperatorAction(what="replan", actor=actor, why=why), dependent_routes(table)
             )
         else:
-            reports = await compare_all(control, targets, _dependent_routes(table))
+            reports = await compare_all(control, targets, dependent_routes(table))
         for report in reports:
             if change.update and report["counts"].keys() <= REPLACED.keys():
                 notes += describe_report(report)[:1]
@@ -102,20 +105,18 @@ async def _find_altered(control: ControlBus, table: Table, change: str) -> list[
             examine = partial(is_altered, before, running_replanner(bus))
             return [(kind, letter) async for kind, letter, _ in examine_held(control, selections, examine)]
     except ConfigError:
-        raise TableConflict("the rows before this change no longer fit the configuration; ask an operator") from None
-
-
-def _replay_prefix(change: str) -> str:
-    return f"table-{change}-"
+        raise TableConflict(OLD_ROWS_UNFIT) from None
 
 
 async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected:
     """The waiting deliveries and the held items that would be made differently now."""
     table = await open_table(control, request, request["table"])
     targets = await _changed_targets(control, table, request["change"])
-    waiting = _sum_up(await compare_all(control, targets, _dependent_routes(table)))
-    prefix = _replay_prefix(request["change"])
+    waiting = _sum_up(await compare_all(control, targets, dependent_routes(table)))
+    prefix = replay_prefix(request["change"])
     runs = [run for run in (await list_replays(control, {}))["replays"] if run["name"].startswith(prefix)]
+    resent = [run for run in runs if run["kind"] == "delivered"]
+    runs = [run for run in runs if run["kind"] != "delivered"]
     last_phases = {run["kind"]: run["phase"] for run in reversed(runs)}.values()
     ids = [letter.id for _, letter in await _find_altered(control, table, request["change"])]
     names = await name_messages(control, ids[:20])
@@ -125,10 +126,13 @@ async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected
         "replayed": sum(run["succeeded"] for run in runs),
         "replays_running": sum(phase == "running" for phase in last_phases),
         "replays_stopped": sum(phase not in ("running", "done") for phase in last_phases),
+        "resent": sum(run["succeeded"] for run in resent),
+        "resends_running": sum(run["phase"] == "running" for run in resent[:1]),
+        "resends_stopped": sum(run["phase"] not in ("running", "done") for run in resent[:1]),
     }  # fmt: skip
 
 
-async def _open_for_action(control: ControlBus, request: ChangeAction) -> Table:
+async def open_for_action(control: ControlBus, request: ChangeRequest) -> Table:
     table = await open_table(control, request, request["table"])
     if request.get("user_role") != "operator":
         require_responsible(request, table)
@@ -137,14 +141,14 @@ async def _open_for_action(control: ControlBus, request: ChangeAction) -> Table:
 
 async def update_affected(control: ControlBus, request: ChangeAction) -> Finished:
     """Updates the waiting deliveries of the table's routes."""
-    table = await _open_for_action(control, request)
+    table = await open_for_action(control, request)
     targets = await _changed_targets(control, table, request["change"])
-    return _sum_up(await update_all(control, targets, parse_action(request, "replan"), _dependent_routes(table)))
+    return _sum_up(await update_all(control, targets, parse_action(request, "replan"), dependent_routes(table)))
 
 
 async def replay_affected(control: ControlBus, request: ChangeAction) -> Finished:
     """Starts the replay of the held items that a change alters."""
-    table = await _open_for_action(control, request)
+    table = await open_for_action(control, request)
     halts, notes, count = await control.backlog.read_halts(), set[str](), 0
     found = defaultdict[HeldQueue, list[str]](list)
     for kind, letter in await _find_altered(control, table, request["change"]):
@@ -153,7 +157,7 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
         else:
             found[kind].append(letter.id)
     for kind, ids in found.items():
-        name = _replay_prefix(request["change"]) + secrets.token_hex(4)
+        name = replay_prefix(request["change"]) + secrets.token_hex(4)
         reason = request.get("reason") or f"{table.name} was changed"
         started = await start_replay(
             control, {"name": name, "kind": kind, "ids": ids, "actor": actor_of(request), "reason": reason}

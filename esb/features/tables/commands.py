@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import base64
+import secrets
 import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
@@ -24,6 +26,8 @@ from esb.config.stored_tables import StoredTable, read_all_stored, version_of
 from esb.features.tables import output
 
 if TYPE_CHECKING:
+    from esb.features.replay.changed import ChangedList
+    from esb.features.replay.handlers import ReplayStarted
     from esb.features.tables.responses import (
         Affected,
         Download,
@@ -326,22 +330,53 @@ def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
     _report_edit(response, as_json)
 
 
-def _add_follow_up(verb: str, about: str) -> None:
-    @_subcommand(f"{verb} plants.csv CHANGE")
-    @click.argument("table")
-    @click.argument("change")
-    @click.option("--dry-run", is_flag=True, help="Only count them.")
-    @_reason_option
+def _add_follow_up(verb: str, about: str, *options: Callable[[Any], Any]) -> None:
     def follow_up(dry_run: bool, reason: str | None, file: Path | None, as_json: bool, **fields: Any) -> None:
-        if dry_run:
+        if fields.pop("delivered", False):
+            _resend(file, fields, dry_run, reason, as_json)
+        elif fields.pop("since", None) or fields.pop("until", None):
+            raise click.UsageError("--since and --until need --delivered")
+        elif dry_run:
             response: Affected = _call(file, "GET", "/tables/affected", **fields)
             print_response(response, as_json, output.print_affected)
         else:
             finished: Finished = _call(file, "POST", f"/tables/{verb}", reason=reason, **fields)
             print_response(finished, as_json, output.print_finished)
 
-    follow_up.help = about
+    dry_option = click.option("--dry-run", is_flag=True, help="Only count them.")
+    for add in reversed([click.argument("table"), click.argument("change"), dry_option, *options, _reason_option]):
+        add(follow_up)
+    _subcommand(f"{verb} plants.csv CHANGE")(follow_up).help = about
+
+
+def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason: str | None, as_json: bool) -> None:
+    """Lists the deliveries that went out with the old value, or starts their replay."""
+    from esb.cli.config_files import load_config
+    from esb.cli.local_time import read_typed_times
+    from esb.features.tables.responses import replay_prefix
+
+    if fields["since"] or fields["until"]:
+        fields = read_typed_times(fields, load_config(file)[0])
+    found: ChangedList = _call(file, "GET", "/tables/delivered", **fields)
+    if dry_run or not found["changed"]:
+        print_response(found, as_json, output.print_delivered)
+        return
+    seen = {
+        "last": found["last"],
+        "configuration": found["configuration"],
+        "total": str(sum(found["changed"].values())),
+    }
+    name = replay_prefix(fields["change"]) + secrets.token_hex(4)
+    started: ReplayStarted = _call(file, "POST", "/tables/delivered/replay", name=name, reason=reason, **fields, **seen)
+    print_response(started, as_json, partial(output.print_resent, found))
+    print_next(started)
 
 
 _add_follow_up("update", "Update the waiting deliveries that a change alters.")
-_add_follow_up("replay", "Replay the dead letters and parked messages that a change alters.")
+_add_follow_up(
+    "replay",
+    "Replay the dead letters and parked messages that a change alters.",
+    click.option("--delivered", is_flag=True, help="Instead send again what was delivered with the old value."),
+    click.option("--since", help="With --delivered: only messages accepted from this time on."),
+    click.option("--until", help="With --delivered: only messages accepted up to this time."),
+)

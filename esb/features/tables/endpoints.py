@@ -6,7 +6,7 @@ from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_types import OnBehalf
-from esb.features.tables import aftermath, applying, editing, exchange, held_items, requests, review, views
+from esb.features.tables import aftermath, applying, delivered, editing, exchange, held_items, requests, review, views
 
 TABLES_ENDPOINTS: Final = (
     Endpoint(
@@ -159,6 +159,26 @@ TABLES_ENDPOINTS: Final = (
         handler=aftermath.replay_affected,
         is_slow=True,
         request=requests.ChangeAction,
+    ),
+    Endpoint(
+        method="GET",
+        path="/tables/delivered",
+        role="editor",
+        payloads="partly",
+        payload_field="details",
+        about="The deliveries that went out with a value which a change has replaced",
+        handler=delivered.list_delivered,
+        is_slow=True,
+        request=requests.DeliveredRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/tables/delivered/replay",
+        role="editor",
+        about="Starts the replay of these deliveries, and of no others",
+        handler=delivered.resend_delivered,
+        is_slow=True,
+        request=requests.ResendRequest,
     ),
     Endpoint(
         method="POST",

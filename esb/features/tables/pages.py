@@ -13,8 +13,9 @@ from esb.admin.serializers import GroupJson
 from esb.config.sections.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
 from esb.features.page.page_part import Page
-from esb.features.page.rendering import url
+from esb.features.page.rendering import command, url
 from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Section, Visit
+from esb.features.replay.changed_pages import ChangedSet
 from esb.features.tables.responses import (
     Affected,
     Download,
@@ -24,6 +25,7 @@ from esb.features.tables.responses import (
     Rows,
     TableHistory,
     TableList,
+    replay_prefix,
 )
 
 ROWS_OF_PAGE: Final = 50
@@ -137,12 +139,38 @@ async def show_affected(visit: Visit) -> web.Response:
         return visit.redirect(table_url(visit, "history"))
     change = visit.request.query.get("change") or found["history"][0]["id"]
     affected = await visit.get(Affected, "/tables/affected", table=table_of(visit), change=change)
-    return visit.render("tables/affected.html", table=found["table"], change=change, affected=affected)
+    table, delivered = found["table"], Section("")
+    may_act = table["may_edit"] or table["may_approve"] or visit.principal.has_role("operator")
+    if table["kind"] != "holidays" and not affected["resends_running"]:
+        try:
+            delivered = await _delivered_set(visit, change).render(visit, may_send=may_act)
+        except Refused as error:
+            delivered = visit.render_section("tables/not_compared.html", reason=str(error))
+    return visit.render(
+        "tables/affected.html", table=table, change=change, affected=affected, delivered=delivered, may_act=may_act
+    )
+
+
+def _delivered_set(visit: Visit, change: str) -> ChangedSet:
+    fields = {"table": table_of(visit), "change": change}
+    line = command("tables", "replay", table_of(visit), change, "--delivered")
+    return ChangedSet("/tables/delivered", fields, table_url(visit, "messages"), {"change": change}, line)
+
+
+async def download_delivered(visit: Visit) -> web.Response:
+    return await _delivered_set(visit, _change_in_address(visit)).download(visit)
+
+
+def _change_in_address(visit: Visit) -> str:
+    return visit.request.query.get("change", "")
 
 
 async def finish_change(visit: Visit) -> web.Response:
-    """Updates the waiting deliveries, or replays the held messages, that a change alters."""
+    """Updates the waiting deliveries, or replays the held or delivered messages, that a change alters."""
     form = await visit.form()
+    if "delivered" in form:
+        change = _change_in_address(visit)
+        return await _delivered_set(visit, change).send_again(visit, replay_prefix(change))
     path, change = "/tables/replay" if "replay" in form else "/tables/update", form.get("change", "")
     try:
         done = await visit.post(Finished, path, table=table_of(visit), change=change, reason=form.get("reason"))
@@ -159,6 +187,7 @@ PAGES: Final = (
     Page("GET", "/ui/tables/{name}/history", show_history),
     Page("GET", "/ui/tables/{name}/messages", show_affected),
     Page("POST", "/ui/tables/{name}/messages", finish_change),
+    Page("GET", "/ui/tables/{name}/messages/download", download_delivered),
 )
 MENU: Final = (
     MenuEntry("Tables", "/ui/tables", "table", "Change", rank=10, count=Count("tables"), is_for_editors=True),

@@ -4,6 +4,7 @@
 from typing import Literal, NotRequired, Required, TypedDict
 
 from esb.admin.request_types import Base64, Count, Limited, OnBehalf, Withholding
+from esb.features.replay.requests import ListingChanged, ResendChanged
 
 
 class TableRequest(OnBehalf):
@@ -78,6 +79,14 @@ class UndoRequest(ChangeRequest, total=False):
 
 class ChangeAction(ChangeRequest, total=False):
     reason: str
+
+
+class DeliveredRequest(ChangeRequest, ListingChanged):
+    pass
+
+
+class ResendRequest(ChangeRequest, ResendChanged):
+    pass
 
 
 class MissingRequest(OnBehalf, Withholding, total=False):

@@ -223,15 +223,23 @@ class TableHistory(TypedDict):
 
 class Affected(TypedDict):
     """`outdated` counts waiting deliveries that would be made differently now, `held` the dead letters and parked
-    messages that a change alters. The replays are those of this change."""
+    messages that a change alters. The replays are those of this change, the resends those of its delivered messages."""
 
     outdated: int
     held: int
     replayed: int
     replays_running: int
     replays_stopped: int
+    resent: int
+    resends_running: int
+    resends_stopped: int
     examples: list[NamedMessage]
     notes: list[str]
+
+
+def replay_prefix(change: str) -> str:
+    """The beginning of the names of the replays that `Affected` counts."""
+    return f"table-{change}-"
 
 
 class Finished(TypedDict):

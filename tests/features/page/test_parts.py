@@ -19,7 +19,6 @@ from esb.config.sections.config_files import ConfigFiles
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.page.configuration import SECTIONS_OF_PAGE
 from esb.features.page.system import PAGE_ROWS, fold_repeats
-from esb.features.page.target import estimate_end
 from esb.testing.pytest_plugin import Peer
 
 
@@ -48,11 +47,6 @@ async def test_the_rate_of_a_backlog_begins_when_it_shrinks(tmp_path: Path) -> N
         activity = await (await bus.client.get("/activity/target?name=erp")).json()
         assert "Caught up Unknown the target fails" in words(await bus.text("/ui/targets/erp"))
     assert activity["shrinkage_per_s"] == pytest.approx(20 / 10)
-
-
-@pytest.mark.parametrize(("rate", "output"), [(2.0, "in 5 min"), (0.0, "Unknown")])
-def test_the_forecast_of_a_backlog_follows_from_its_rate(rate: float, output: str) -> None:
-    assert estimate_end({"waiting": 600, "halt": None, "failing": ""}, rate)[0] == output
 
 
 @pytest.mark.parametrize(

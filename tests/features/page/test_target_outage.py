@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from support.users import bearer
 from support.wrong_plant import open_plant
 
 from esb.admin.monitoring.backlog_trend import BacklogTrend
-from esb.errors import Throttled
+from esb.errors import Rejected, Throttled, Unavailable
 from esb.features.page.target import draw_backlog
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -28,6 +29,27 @@ async def test_the_last_answer_needs_the_right_to_payloads_and_stays_masked_text
         assert ("&lt;b&gt;pool" in page, "DE0212" in page, "order 4711" in page) == (True, False, True)
         for path in ("/ui/targets/erp", "/last-answer?target=erp"):
             assert "exhausted" not in str(await plant.get(path, "otto"))
+
+
+async def test_each_banner_has_the_answer_of_its_own_cause(tmp_path: Path) -> None:
+    rejection = Rejected("answered 422", evidence=b"plant 3900 does not exist")
+
+    async def read_answers(path: str, user: str = "paula") -> list[tuple[str, bool, bool]]:
+        banners = re.split(
+            r'class="(?:notice|problem) ', await (await plant.bus.client.get(path, headers=bearer(user))).text()
+        )[1:]
+        found = [(re.search(r"Target erp (fails|has|is paused)", text), text) for text in banners]
+        return [(title[1], "3900 does" in text, "exhausted" in text) for title, text in found if title]
+
+    async with open_plant(tmp_path) as plant:
+        plant.harness.targets["erp"].answer(rejection, Unavailable("answered 500", evidence=ANSWER), rejection)
+        for number in (4711, 4712, 4713):
+            await plant.order(number)
+        for path in ("/ui/targets/erp", "/ui/routes/orders", "/"):
+            assert await read_answers(path) == [("fails", False, True), ("has", True, False)]
+            assert await read_answers(path, "otto") == [("fails", False, False), ("has", False, False)]
+        await plant.pause()
+        assert await read_answers("/ui/targets/erp") == [("has", True, False), ("is paused", False, False)]
 
 
 async def test_the_curve_begins_with_the_bus_and_ends_with_the_present_backlog() -> None:

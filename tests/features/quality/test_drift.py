@@ -71,6 +71,13 @@ def test_a_field_that_goes_missing_is_reported_with_its_share() -> None:
     assert list(baseline.news) == ["body.note is missing in 50% of messages, was 0%"]
 
 
+def test_a_field_that_stays_missing_is_reported_once() -> None:
+    baseline = learnt()
+    for number in range(3 * BLOCK_MESSAGES):
+        baseline.learn(order(number, note=None), b"key", 2.0)
+    assert list(baseline.news) == ["body.note is missing in 100% of messages, was 0%"]
+
+
 def test_an_hour_with_many_more_or_fewer_messages_is_reported() -> None:
     for last, output in ((100, []), (501, ["501 messages arrived in an hour; usual: 100"]), (0, ["0 messages"])):
         baseline = Baseline(hour=99)

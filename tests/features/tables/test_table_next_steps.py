@@ -60,7 +60,7 @@ async def test_the_page_after_a_change_leads_to_dropped_messages(tables: TableBu
     await tables.order(4712, partner="b")
     await tables.change("partners.csv", key="b", to="wms", drop="")
     after, search = "/ui/tables/partners.csv/messages", "/ui/messages?route=orders&state=dropped"
-    assert "delivered or dropped with the old rows" in await read(tables, after)
+    assert "dropped with the old rows" in await read(tables, after)
     assert search.replace("&", "&amp;") in await read(tables, after, "ada")
     assert "4712" in await read(tables, search, "ada")
 

@@ -1,0 +1,41 @@
+"""Gives each problem the response of the target that has caused it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.admin.held.dead_letter_commands import HeldList
+from esb.admin.monitoring.part_activity import LastAnswer
+from esb.admin.request_parsing import WITHHELD
+from esb.features.page.problems import Answer, Problem
+from esb.features.page.visit import Refused, Visit
+
+MAX_ANSWERS: Final = 10
+"""The worst problems of a page, whose answers are read."""
+
+
+async def with_answers(visit: Visit, problems: Sequence[Problem]) -> list[Problem]:
+    """A problem stays without its answer when the view is refused, or cannot be recorded."""
+    found = list(problems)
+    for at, problem in enumerate(problems[:MAX_ANSWERS]):
+        with suppress(Refused):
+            found[at] = replace(problem, answer=await _read_answer(visit, problem))
+    return found
+
+
+async def _read_answer(visit: Visit, problem: Problem) -> Answer | None:
+    if not problem.cause:
+        return None
+    response: HeldList | LastAnswer
+    if "group" in problem.cause:
+        response = held = await visit.get(HeldList, "/held/{kind}", **problem.cause, answers="1", limit=1)
+        text = next((group.get("answer", "") for group in held["groups"]), "")
+    else:
+        response = last = await visit.get(LastAnswer, "/last-answer", **problem.cause)
+        text = next((attempt["answer"] for attempt in last["failed_attempts"]), "")
+    is_shown = visit.principal.sees_payloads or response.get(WITHHELD) is False
+    return Answer(text if is_shown else "") if text else None

@@ -1,0 +1,45 @@
+"""The deliveries that went out with a value which a change of a table has replaced."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+from esb.admin.control_bus import ControlBus
+from esb.errors import ConfigError
+from esb.features.drafts.draft import actor_of
+from esb.features.replay.changed import Change, ChangedList, find_changed, resend_found
+from esb.features.replay.handlers import ReplayStarted
+from esb.features.tables.aftermath import OLD_ROWS_UNFIT, dependent_routes, open_for_action
+from esb.features.tables.changes import TableConflict
+from esb.features.tables.editing import read_contents
+from esb.features.tables.requests import DeliveredRequest, ResendRequest
+from esb.features.tables.rights import open_table
+from esb.features.tables.table import Table
+from esb.features.tables.trial import open_version
+
+
+@asynccontextmanager
+async def _open_change(control: ControlBus, table: Table, change: str) -> AsyncIterator[Change]:
+    content, _ = await read_contents(control, table, change)
+    async with AsyncExitStack() as stack:
+        try:
+            before, _ = await stack.enter_async_context(open_version(control.require_bus(), table, content))
+        except ConfigError:
+            raise TableConflict(OLD_ROWS_UNFIT) from None
+        yield Change(before, dependent_routes(table))
+
+
+async def list_delivered(control: ControlBus, request: DeliveredRequest) -> ChangedList:
+    """Nothing is changed."""
+    table = await open_table(control, request, request["table"])
+    async with _open_change(control, table, request["change"]) as change:
+        return await find_changed(control, request, change)
+
+
+async def resend_delivered(control: ControlBus, request: ResendRequest) -> ReplayStarted:
+    """Sends them again, as a replay. `last` and `configuration` of the list make sure that no others are sent."""
+    table = await open_for_action(control, request)
+    request = {**request, "actor": actor_of(request), "reason": request.get("reason") or f"{table.name} was changed"}
+    async with _open_change(control, table, request["change"]) as change:
+        return await resend_found(control, request, change)
