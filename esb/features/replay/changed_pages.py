@@ -14,7 +14,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.request_parsing import BadRequest
+from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.errors import EncodeError
 from esb.features.page.formats import format_count, format_moment
 from esb.features.page.page_part import Page
@@ -53,15 +53,19 @@ class ChangedSet(Struct, frozen=True):
         options = [word for name, time in _read_times(visit, typed).items() for word in (f"--{name}", time)]
         return visit.render_section(
             "replay/changed_set.html", set=self, found=found, times=times, name=secrets.token_hex(6),
-            most=MAX_COMPARED, may_send=may_send, line=self.command + command(*options).removeprefix("esb"),
+            sees_all=_sees_all(visit), most=MAX_COMPARED,
+            may_send=may_send, line=self.command + command(*options).removeprefix("esb"),
         )  # fmt: skip
 
     async def download(self, visit: Visit) -> web.Response:
-        """A workbook or a CSV file in which every cell stays a text. Raises BadRequest rather than leave rows out."""
+        """A workbook or a CSV file in which every cell stays a text. Raises BadRequest or Forbidden rather than leave
+        rows out."""
         found = await self.read(visit, MAX_COMPARED)
         if gaps_of(found).get("absent") or gaps_of(found).get("alone"):
             raise BadRequest("a worker or node does not respond, so that the list would not be complete")
         if sum(found["changed"].values()) > len(found["deliveries"]):
+            if not _sees_all(visit):
+                raise Forbidden("the whole list needs the role viewer, or the right to see payloads")
             raise BadRequest(f"a download has at most {MAX_COMPARED:,} rows; choose a shorter time")
         keys = list(dict.fromkeys(name for item in found["deliveries"] for name in item["keys"]))
         rows = [
@@ -98,6 +102,11 @@ class ChangedSet(Struct, frozen=True):
         if started["selected"] and not prefix:
             return visit.redirect(url("/ui/replays", started["name"]), notice)
         return visit.redirect(back, notice if started["selected"] or missing else Notice("info", "Nothing was left."))
+
+
+def _sees_all(visit: Visit) -> bool:
+    """An editor of a table gets only the first messages of a list."""
+    return visit.principal.sees_routes or visit.principal.sees_payloads
 
 
 def _read_times(visit: Visit, given: Mapping[str, str]) -> dict[str, str]:

@@ -166,6 +166,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         payloads="partly",
         payload_field="details",
+        example_fields=("deliveries",),
         about="The deliveries that went out with a value which a change has replaced",
         handler=delivered.list_delivered,
         is_slow=True,

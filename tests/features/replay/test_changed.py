@@ -97,12 +97,27 @@ async def test_a_change_of_a_table_finds_only_the_deliveries_with_its_old_value(
         which = {"table": "plants.csv", "change": change}
         found = await tables.get("/delivered", **which)
         assert [(item["keys"], item["details"]) for item in found["deliveries"]] == [({"order": "2"}, [])]
+        journal = await (await tables.client.get("/actions", headers=bearer("ada"))).text()
+        assert f"/tables/delivered table plants.csv {found['deliveries'][0]['id']}" in journal
         await tables.post("/delivered/replay", "vera", 403, name="refused", **which)
         assert (await tables.post("/delivered/replay", name="first", **which))["selected"] == 1
         await until(lambda: len(tables.sent()) == 5)
         await tables.harness.settled()
         assert (await tables.post("/delivered/replay", name="second", **which))["selected"] == 0
         assert tables.sent() == ["Bonn", "Bern", "Köln", "Bonn", "Bonn"]
+
+
+async def test_an_editor_sees_the_number_and_five_messages_and_gets_no_download_that_lacks_rows(tmp_path: Path) -> None:
+    async with open_table_bus(tmp_path) as tables:
+        for number in range(6):
+            await tables.order(number)
+        change = (await tables.change(code="B", plant="Bern"))["change"]
+        address = "/ui/tables/plants.csv/messages"
+        page = await (await tables.client.get(address, headers=bearer("edda"))).text()
+        assert ("6 were delivered" in page, "order 4" in page, "order 5" in page) == (True, True, False)
+        for user, status in (("edda", 403), ("otto", 200)):
+            response = await tables.client.get(f"{address}/download?change={change}", headers=bearer(user))
+            assert response.status == status
 
 
 WORKERS_CONFIG = """esb = 1
