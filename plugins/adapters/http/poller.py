@@ -427,6 +427,11 @@ class HttpPoller:
         try:
             items = evaluate_items(self._items, scope)
         except MissingField as error:
+            if response.is_result:  # the GET had no query, and an empty page would move the position past its items
+                reason = f"answered {', '.join(response.redirects)}, and a GET there gives no items: {error}"
+                advice = "if the API has moved, write its new address"
+                evidence = response.body[:MAX_EVIDENCE_BYTES]
+                raise Rejected(f"{reason}; {advice}", evidence=evidence, code="D446") from error
             self._warn_without_list(error)
             return []
         except ExpressionError as error:

@@ -183,3 +183,13 @@ async def test_a_poll_finds_its_next_page_beside_the_new_address(tmp_path):
         async with api_bus(tmp_path, f'[target.out]\nmemory = "o"\n[route.r]\nfrom = {{ {source} }}\nto = ["out"]'):
             await until(lambda: len(there.seen) == 3)
     assert [seen.line.split()[1] for seen in there.seen] == ["/old", "/v2/list", "/v2/more"]
+
+
+@pytest.mark.parametrize("status", [302, 303])
+async def test_a_poll_whose_post_became_a_get_takes_no_other_document_for_an_empty_page(tmp_path, status):
+    async with peer(answer(status, location="/v2/search"), answer(200, '{"usage": "POST a query"}')) as there:
+        source = f'poll = "POST {there.url("/old")}", body = "q=1", redirects = true, items = "body.data"'
+        text = f'[target.out]\nmemory = "o"\n[route.r]\nfrom = {{ {source} }}\nto = ["out"]'
+        async with api_bus(tmp_path, text) as bus:
+            await until(lambda: "D446" in repr(bus.bus.services.healths))
+            assert f"{status} to /v2/search" in repr(bus.bus.services.healths)
