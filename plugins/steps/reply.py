@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 
 from esb import (
     Component,
+    ContentType,
     Context,
     HeaderTemplate,
     Message,
@@ -47,9 +48,12 @@ class Reply:
 
     def apply(self, message: Message) -> Sequence[Message]:
         reply_to = None if self._key is None else self._key.key(message)
-        reply, headers = self._build_reply(message), self._headers.fill(message) if self._headers else {}
+        headers, media = self._headers.fill(message) if self._headers else {}, None
         for name in [name for name in headers if name.lower() == "content-type"]:
-            reply = reply.with_(media_type=headers.pop(name))
+            media = headers.pop(name)
+        reply = self._build_reply(message, ContentType.parse(media) if media else None)
+        if media is not None:
+            reply = reply.with_(media_type=media)
         return (message, reply.with_(aside=ReplyMark(self._status, reply_to, headers)))
 
     def explain_result(self, message: Message) -> str:
@@ -57,7 +61,7 @@ class Reply:
         receiver = "the caller" if self._key is None else "the sender of another message"
         return f"{receiver} gets it as the reply, with status {self._status}"
 
-    def _build_reply(self, message: Message) -> Message:
+    def _build_reply(self, message: Message, media: ContentType | None) -> Message:
         value = self._value.fill(message)
         if value is not None and (value is message.body or value is message.tree):
             body = message.written()
@@ -65,6 +69,12 @@ class Reply:
                 text = "reply: the body has no control number; counters serve only targets, so give it a reference"
                 raise MessageError(text, code="M389", place="reply")
             return message.with_(body=body)
+        if isinstance(value, str) and media is not None and "json" not in media.name:
+            try:
+                return message.with_(body=value.encode(media.encoding or "utf-8"))
+            except UnicodeEncodeError as error:
+                text = f"reply: U+{ord(value[error.start]):04X} is not in {media.encoding or 'utf-8'}"
+                raise MessageError(text, code="M225", place="reply") from None
         return message.with_(body=self._json.encode(value, None), media_type=self._json.media_type)
 
 

@@ -88,7 +88,8 @@ class BodyBroken(Invalid):
 
 def build_response(status: int, body: bytes, media: str, headers: Mapping[str, str] | None = None) -> web.Response:
     """Returns a response whose Server header does not reveal the HTTP library."""
-    return web.Response(status=status, body=body, headers={"Content-Type": media, "Server": "esb", **(headers or {})})
+    own = {"Content-Type": media, "Server": "esb"} if media else {"Server": "esb"}
+    return web.Response(status=status, body=body, headers={**own, **(headers or {})})
 
 
 def error_response(error: Exception, *, has_key: bool = False) -> web.Response:

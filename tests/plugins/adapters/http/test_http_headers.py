@@ -119,3 +119,26 @@ async def test_a_poll_does_not_ask_for_a_path_that_its_state_has_left_empty(tmp_
         async with api_bus(tmp_path, f'{OUT}from = {{ {source}, state = {{ id = "body.id" }} }}') as bus:
             await until(lambda: "D442" in repr(bus.bus.services.healths))
     assert [seen.line for seen in there.seen] == ["GET /after/1 HTTP/1.1"]
+
+
+@pytest.mark.parametrize(
+    ("value", "media", "expected"),
+    [
+        ("{body.name}", "text/plain", "Jörg\n".encode()),
+        ("<a>{body.name}</a>", "application/xml", "<a>Jörg\n</a>".encode()),
+        ("{body.name}", "text/plain; charset=iso-8859-1", b"J\xf6rg\n"),
+        ("{body.name}", "application/vnd.api+json", '"Jörg\\n"'.encode()),
+    ],
+)
+async def test_a_text_in_a_reply_has_quotes_only_as_json(tmp_path, value, media, expected):
+    step = f'{{ reply = "{value}", headers = {{ Content-Type = "{media}" }} }}'
+    text = f'{OUT}from = {{ http = "POST /in", reply = "from:route:r" }}\ndo = [{{ read = "json" }}, {step}]'
+    async with api_bus(tmp_path, text) as bus:
+        assert (await bus.post('{"name": "J\\u00f6rg\\n"}'))[2] == expected
+
+
+async def test_a_reply_without_a_media_type_has_no_empty_header(tmp_path):
+    text = '[target.out]\nread_file = "."\nname = "missing"\n[route.r]\nto = ["out"]\n'
+    async with api_bus(tmp_path, text + 'from = { http = "POST /in", reply = "from:out" }') as bus:
+        status, headers, _ = await bus.post("{}")
+    assert (status, headers.get("content-type")) == (404, None)
