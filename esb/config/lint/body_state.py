@@ -138,7 +138,10 @@ class BodyFlow:
         """Checks a text that a target or a topic evaluates itself."""
         if field := self._unread_field(text, body, template=True):
             message = f"{self._prefix}{name} uses {field}, but the body has not been read"
-            self._diagnostics.add(to.place, "E178", message, 'add { read = "json" } (or xml, csv) to do')
+            targets, hint = self._config.targets, 'add { read = "json" } (or xml, csv) to do'
+            if name in targets and any(target.dead_letters == self._route.name for target in targets.values()):
+                hint += f" of [target.{name}]"  # the route of the copies may not be in the file
+            self._diagnostics.add(to.place, "E178", message, hint)
         self._check_fields(text, place, body, template=True)
 
     def _apply_unchecked(self, steps: Sequence[StepSpec], body: BodyState) -> BodyState:

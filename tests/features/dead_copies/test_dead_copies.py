@@ -72,3 +72,10 @@ def test_the_check_has_nothing_to_say(config):
 def test_a_wrong_recipient_is_refused(value, code):
     config = CONFIG.replace('dead_letters = "failed"', f"dead_letters = {value}")
     assert code in str(lint_messages(config))
+
+
+def test_the_check_names_the_place_for_a_read_of_the_copy():
+    config = CONFIG.replace('memory = "failed"', 'file = "failed"\nname = "{body.id}.json"\nSTEPS')
+    (message,) = lint_messages(config.replace("STEPS", ""))
+    assert message.endswith("to do of [target.failed]")
+    assert lint_messages(config.replace("STEPS", 'do = [{ read = "json" }]')) == []
