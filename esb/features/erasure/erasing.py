@@ -6,7 +6,9 @@ import re
 import sqlite3
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from itertools import islice
 from math import inf
+from pathlib import Path
 from typing import Final, TypedDict
 from uuid import uuid4
 
@@ -51,6 +53,8 @@ MAX_SEARCHES: Final = 8
 _ROUTES: Final = "SELECT route, count(*) FROM message WHERE made = 'source' AND cause <> 'erased' GROUP BY route"
 MAX_LISTED: Final = 1000
 """Messages of one store that a list has."""
+MAX_NAMED_BACKUPS: Final = 10
+_BACKUPS: Final = "SELECT object FROM action WHERE what = 'backup' ORDER BY rowid DESC"
 MAX_EXPORTED: Final = 10_000
 _RECEIPT: Final = re.compile(r"[0-9a-f]{12,32}")
 
@@ -212,6 +216,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
             await control.bus.parts[CallerCounts].save()
     erasures.searches.pop((receipt, subject), None)
     proof = await _search(control, request, subject, receipt, late)
+    unreached = {**await control.query(_list_backups, subject), **_list_unreached(control, outcome)}
     return {
         **await _describe(control, subject, outcome.plan, effects, late),
         **proof,
@@ -220,7 +225,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
         "actor": action.actor,
         "journal_records": effects.journal,
         "not_purged": [f"{control.node_name('')}: {outcome.not_purged}"] if outcome.not_purged else [],
-        "not_reached": [{"name": name, "what": what} for name, what in _list_unreached(control, outcome).items()],
+        "not_reached": [{"name": name, "what": what} for name, what in unreached.items()],
     }
 
 
@@ -240,12 +245,13 @@ async def _search(
     search = searches[receipt, subject]
     for name in list(searches)[:-MAX_SEARCHES]:
         del searches[name]
-    has_ended = await search.proceed(control)
+    await search.proceed(control)
     proof = search.describe(request.get("accept", ()))
-    if has_ended:
-        left, accepted = (", ".join(item["name"] for item in some) for some in (proof["remains"], proof["accepted"]))
-        result = f"receipt {receipt}: left: {left or 'nothing'}; accepted: {accepted or 'nothing'}"
+    left, accepted = (", ".join(item["name"] for item in some) for some in (proof["remains"], proof["accepted"]))
+    result = f"receipt {receipt}: left: {left or 'nothing'}; accepted: {accepted or 'nothing'}"
+    if proof["is_searched"] and result != search.recorded:
         await control.record_action(_action(request, "check erasure", subject), result)
+        search.recorded = result
     return proof
 
 
@@ -256,6 +262,21 @@ def _parse_receipt(request: SearchRequest) -> str:
     if request.get("accept") and not request.get("reason", "").strip():
         raise BadRequest("accepting a place needs a reason")
     return receipt
+
+
+def _list_backups(db: sqlite3.Connection, subject: Subject) -> Mapping[str, str]:
+    """The newest backups of the journal that are still in their place. They are outside of the store, like a target,
+    and so no obstacle to an erasure."""
+    recorded = dict.fromkeys(folder for (folder,) in db.execute(_BACKUPS))
+    present = islice((folder for folder in recorded if _may_exist(Path(folder))), MAX_NAMED_BACKUPS)
+    return {f"backup {subject.removed_from(folder)}": "it is not searched, and may have the data" for folder in present}
+
+
+def _may_exist(folder: Path) -> bool:
+    try:
+        return folder.exists()
+    except OSError:
+        return True
 
 
 def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:

@@ -6,7 +6,6 @@ import asyncio
 import re
 import sqlite3
 from collections.abc import Collection
-from pathlib import Path
 from typing import Final, TypedDict
 
 from esb.admin.api.merge_rules import Identity, Listed
@@ -30,7 +29,6 @@ _WHAT: Final = {
     "binary": "bodies without the key are binary or damaged, and cannot be searched",
     "other-files": "files of the data folder are binary or cannot be read",
     "keys": "the key cannot be computed for messages that lack it",
-    "backups": "backups from before the erasure are not searched",
     "broker": "its queues cannot be searched, and may still have erased deliveries",
     "search": "the search has failed",
 }
@@ -70,26 +68,28 @@ class FinalSearch:
         self._labels = "" if subject.is_distinct else ", ".join(labels)
         self._turn = asyncio.Lock()
         self.is_done = False
+        self.recorded = ""
+        """The last result that the journal has."""
 
-    async def proceed(self, control: ControlBus) -> bool:
-        """Searches on, also when the caller stops waiting. Returns whether it has ended in this call."""
-        return await asyncio.shield(self._proceed(control))
+    async def proceed(self, control: ControlBus) -> None:
+        """Searches on, also when the caller stops waiting."""
+        await asyncio.shield(self._proceed(control))
 
-    async def _proceed(self, control: ControlBus) -> bool:
+    async def _proceed(self, control: ControlBus) -> None:
         loop = asyncio.get_running_loop()
         until = loop.time() + REQUEST_S
         async with self._turn:
             if self.is_done:
-                return False
+                return
             try:
                 while await asyncio.to_thread(next, self._steps, True) is None:
                     if control.bus is not None and loop.time() > until:
-                        return False
-                self._search.places |= await control.query(_find_outside, control.config.bus.broker != "embedded")
+                        return
+                if control.config.bus.broker != "embedded" and (queued := await control.query(_count_queued)):
+                    self._search.places["broker", ""] = Finds(count=queued)
             except (EsbError, sqlite3.Error, OSError, ValueError) as error:
                 self._search.places["search", ""] = Finds(examples=[str(error)], count=1)
             self.is_done = True
-            return True
 
     def describe(self, accepted: Collection[str]) -> Proof:
         places = sorted(self._search.places.items()) if self.is_done else []
@@ -118,17 +118,6 @@ def _field_names(config: Config, key: str) -> set[str]:
     return {name for text in texts for name in _FIELD.findall(text)}
 
 
-def _find_outside(db: sqlite3.Connection, has_broker: bool) -> dict[tuple[str, str], Finds]:
-    """The backups of the journal that are still in their place, and the erased deliveries that the broker may have."""
-    recorded = {folder for (folder,) in db.execute("SELECT object FROM action WHERE what = 'backup'")}
-    backups = sorted(folder for folder in recorded if _may_exist(Path(folder)))
-    queued = sum(note == MAYBE_SENT_NOTE for (note,) in db.execute(_DROPPED)) if has_broker else 0
-    places = {("backups", ""): Finds(examples=backups[-3:], count=len(backups)), ("broker", ""): Finds(count=queued)}
-    return {place: finds for place, finds in places.items() if finds.count}
-
-
-def _may_exist(folder: Path) -> bool:
-    try:
-        return folder.exists()
-    except OSError:
-        return True
+def _count_queued(db: sqlite3.Connection) -> int:
+    """The number of erased deliveries that the broker may have."""
+    return sum(note == MAYBE_SENT_NOTE for (note,) in db.execute(_DROPPED))

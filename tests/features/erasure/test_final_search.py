@@ -11,6 +11,7 @@ import unicodedata
 import zipfile
 import zlib
 from contextlib import closing
+from functools import partial
 from urllib.parse import quote, quote_plus
 
 import msgspec
@@ -18,6 +19,8 @@ import pytest
 from support.subject_bus import call, files_with, open_subject_bus, person, remains, send, small
 
 from esb.admin.store import message_queries
+from esb.admin.store.backup import back_up_open
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.erasure import proof
 from esb.features.erasure.store import content_search
 from esb.features.erasure.store.content_search import ContentSearch, Result
@@ -159,3 +162,36 @@ async def test_a_long_search_goes_on_in_further_requests_while_the_bus_delivers(
         while not found["is_searched"]:
             found = await call(bus, "search", subject=SUBJECT, receipt=receipt["receipt"])
         assert "message.body" in remains(found)["route.notes"]
+
+
+async def test_an_exception_that_is_accepted_after_the_search_is_in_the_journal_once(tmp_path):
+    async with open_subject_bus(tmp_path, small() + NOTES) as bus:
+        await bus.send("notes", PICTURE)
+        receipt = (await call(bus, "erase", subject=SUBJECT))["receipt"]
+        for _ in range(2):
+            await call(bus, "search", subject=SUBJECT, receipt=receipt, accept=["binary.notes"], reason="a logo")
+        records = await bus.bus.store.query(message_queries.actions, what="check erasure")
+        assert sorted(item.object.rpartition("accepted: ")[2] for item in records) == ["binary.notes", "nothing"]
+
+
+async def test_a_backup_is_named_and_is_no_obstacle(tmp_path):
+    async with open_subject_bus(tmp_path, small()) as bus:
+        (tmp_path / "monday").mkdir()
+        for name in ("deleted", "monday"):
+            await bus.bus.store.write(
+                partial(log_action, act=OperatorAction(what="backup"), thing=f"{tmp_path}/{name}")
+            )
+        receipt = await call(bus, "erase", subject=SUBJECT)
+    named = [place["name"] for place in receipt["not_reached"] if place["name"].startswith("backup ")]
+    assert (remains(receipt), named) == ({}, [f"backup {tmp_path}/monday"])
+
+
+async def test_a_copy_of_a_store_is_searched_with_its_wal_and_a_linked_folder_is_named(tmp_path):
+    async with open_subject_bus(tmp_path, small()) as bus:
+        copy = tmp_path / "var" / "copy"
+        await back_up_open(bus.bus.store, copy)
+        (tmp_path / "elsewhere").mkdir()
+        (tmp_path / "var" / "linked").symlink_to(tmp_path / "elsewhere")
+        (copy / "esb.db-wal").write_bytes(b"\0\1 deleted row of " + f"{ANN}-id".encode())
+        places = {item["name"]: item["examples"] for item in (await call(bus, "erase", subject=SUBJECT))["remains"]}
+    assert places == {"files": ["copy/esb.db-wal"], "other-files": ["linked"]}

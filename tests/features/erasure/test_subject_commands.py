@@ -73,9 +73,16 @@ def test_the_commands_reach_all_workers_and_a_stopped_bus(tmp_path: Path) -> Non
         assert files_with(tmp_path / "var", ANN) == files_with(tmp_path / "backup", ANN) == []
     erase = ("subject", "erase", f"customer={BOB}-id", "--yes")
     result = bus.call(*erase)
-    assert (result.exit_code, "3 own messages" in result.stdout, "--accept backups" in result.stderr) == (1, True, True)
-    assert bus.call(*erase, "--accept", "backups").exit_code == 2
-    result = bus.call(*erase, "--accept", "backups", "--reason", "they expire in a week")
+    assert (result.exit_code, "3 own messages" in result.stdout, f"{tmp_path}/backup:" in result.stdout) == (
+        0,
+        True,
+        True,
+    )
+    (tmp_path / "var" / "logo.png").write_bytes(bytes(range(256)))
+    result = bus.call(*erase)
+    assert (result.exit_code, "--accept other-files" in result.stderr) == (1, True)
+    assert bus.call(*erase, "--accept", "other-files").exit_code == 2
+    result = bus.call(*erase, "--accept", "other-files", "--reason", "it is a logo")
     assert (result.exit_code, "closed with exceptions" in result.stdout, "complete" in result.stdout) == (
         0,
         True,

@@ -143,6 +143,9 @@ class FullSearch:
             folder = Path(name)
             known = (*_OF_STORE,) * (folder in stores) + _WITHOUT_CONTENT * self._is_own_folder(folder, files)
             folders[:] = [item for item in folders if item not in known]
+            for link in filter(Path.is_symlink, map(folder.joinpath, folders)):
+                if link not in stores and not link.resolve().is_relative_to(self._root.resolve()):
+                    self._add_file(link, Result.UNREADABLE)  # it may lead to any part of the disk
             for path in (folder / item for item in files if item not in known):
                 if path.name == DATABASE_NAME:
                     yield from self._search_other_store(path)
@@ -154,8 +157,9 @@ class FullSearch:
         return folder in (self._root, self._root / "workers") or DATABASE_NAME in files
 
     def _search_other_store(self, file: Path) -> Iterator[None]:
-        """A retired store or a copy. Its free pages have deleted rows, so its bytes are searched too."""
-        self._search_file(file, ignored=Result.UNREADABLE)
+        """A retired store or a copy. Its free pages and its WAL have deleted rows, so its bytes are searched too."""
+        for path in (file, file.with_name(f"{file.name}-wal")):
+            self._search_file(path, ignored=Result.UNREADABLE)
         try:
             with closing(connect_read_only(file)) as db:
                 for table in _list_tables(db):
