@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, TopicSpec
+from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
 from esb.config.sections.topics import publications
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
@@ -85,6 +85,15 @@ def list_targets(names: Iterable[str], config: Config) -> list[str]:
     return found
 
 
+def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
+    """The targets that get deliveries of their own: recipients, and those that get copies by a step or as a shadow."""
+    tapped = [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    names = [*(item.target or "" for item in route.recipients), *tapped]
+    groups = [config.targets[name] for name in names if name in config.targets]
+    names += [name for item in groups if item.component.shadow_targets is not None for name in item.members]
+    return [config.targets[name] for name in dict.fromkeys(names) if name in config.targets]
+
+
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:
     to: dict[str, list[str]] = {item.name: [] for item in route.to}
     for case in route.cases:
@@ -93,8 +102,9 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
     for item in route.recipients:
         if item.response is not None:
             to.setdefault(f"route:{item.response}", []).append(f"response of {item.name}")
-        if item.dead_letters is not None:
-            to.setdefault(f"route:{item.dead_letters}", []).append(f"dead letters of {item.name}")
+    for target in _list_delivering(route, config):
+        if target.dead_letters is not None:
+            to.setdefault(f"route:{target.dead_letters}", []).append(f"dead letters of {target.name}")
     steps = list(steps_before_delivery(route, config.targets))
     for step in steps:
         for name in (*step.target_names, *step.callees):

@@ -219,3 +219,37 @@ def test_a_bus_starts_after_its_waiver_has_ended_and_refuses_a_new_breach(tmp_pa
         for words in (["plan"], ["apply", "--yes"]):
             output = bus.call(*words)
             assert output.exit_code == 2 and "E870" in output.stderr
+
+
+NEAR = 'http = "POST http://localhost/near"\n'
+COPIES = NEAR + 'dead_letters = "far"'
+ASKS = NEAR + 'ask_first = { target = "far", with = "{body}", arrived = "true", not_arrived = "false" }'
+ENRICH = '{ enrich = "far", with = "{body}", into = "body.more" }'
+
+
+@pytest.mark.parametrize(
+    ("step", "to", "near", "far"),
+    [
+        ("", '"near"', COPIES, 'file = "far"'),
+        ("", '{ from = "{body.to}", allow = ["near"] }', COPIES, 'file = "far"'),
+        ('{ tap = "near" }', '"archive"', COPIES, 'file = "far"'),
+        ("", '"pair"', COPIES, 'file = "far"'),
+        ("", '"near"', ASKS, NEAR + "only_reads = true"),
+        ('{ tap = "near" }', '"archive"', ASKS, NEAR + "only_reads = true"),
+        (
+            ENRICH,
+            '"archive"',
+            NEAR,
+            'ldap = "ldaps://localhost"\nbase = "dc=a"\nfilter = "(cn={body})"\nattributes = ["cn"]',
+        ),
+        (ENRICH, '"archive"', NEAR, 'read_file = "far"\nname = "{body}"'),
+    ],
+)
+def test_a_class_arrives_at_each_target_that_gets_values_of_a_message(tmp_path, step, to, near, far):
+    config = CONFIG.replace('"result@1" }', f'"result@1" }}, {step}').replace('"route:keep"]', f'"route:keep", {to}]')
+    config += f"[target.near]\n{near}\n[target.far]\n{far}\n"
+    if to == '"pair"':
+        config += f'[target.old]\n{NEAR}[target.pair]\nany_of = ["old", "near"]\nby = "share:{{body.no}}"\n'
+        config += 'shares = { near = "100%" }\ncompare = true\n'
+    rule = "[rule.a]\nfor = 'target'\nwhen = 'target.name == \"far\"'\ncheck = 'size(target.classes) == 0'"
+    assert codes(tmp_path, rule, config) == [("E870", "target.far")]
