@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from esb.admin.request_parsing import BusNotRunning
 from esb.admin.store.backup import back_up_open
-from esb.admin.store.journal_offline import commit_offline
+from esb.admin.store.journal_offline import commit_offline, open_as_migrated
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import Reader, open_reader
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
 from esb.errors import BodyDamaged
@@ -99,11 +99,14 @@ def writable_access(store: Store) -> StoreAccess:
 def open_read_access(data: Path, seconds: float = 30.0) -> Iterator[StoreAccess]:
     """Read-only access to the store of a stopped or running bus. Raises StoreError."""
     with open_reader(data, seconds=seconds) as reader:
+        yield _access_by(reader, data)
 
-        async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
-            return reader.query(call, *arguments, **options)
 
-        yield StoreAccess(node=reader.node(), query=query, bodies=BodyFiles(data / "bodies", durable=True))
+def _access_by(reader: Reader, data: Path) -> StoreAccess:
+    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+        return reader.query(call, *arguments, **options)
+
+    return StoreAccess(node=reader.node(), query=query, bodies=BodyFiles(data / "bodies", durable=True))
 
 
 @contextmanager
@@ -116,3 +119,15 @@ def open_view_access(data: Path, now: float) -> Iterator[StoreAccess]:
 
     with open_read_access(data, inf) as access:
         yield replace(access, act=record)
+
+
+@contextmanager
+def open_older_access(data: Path, on_unrecorded: Callable[[], None]) -> Iterator[StoreAccess]:
+    """Access for a request that only looks at the store of an earlier release. That store stays as it is, so
+    `on_unrecorded` is called in place of each record of the journal. Raises StoreError."""
+
+    async def record(change: Callable[[Transaction], None]) -> None:
+        on_unrecorded()
+
+    with open_as_migrated(data) as reader:
+        yield replace(_access_by(reader, data), act=record)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +19,8 @@ from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
-from esb.admin.store.journal_offline import log_offline
-from esb.admin.store_access import open_read_access, open_view_access, writable_access
+from esb.admin.store.journal_offline import EARLIER_RELEASE, log_offline
+from esb.admin.store_access import open_older_access, open_read_access, open_view_access, writable_access
 from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
@@ -79,7 +80,11 @@ def record_offline(config: Config, what: str, object: str, why: str = "") -> Non
         for folder in list(find_stores(config.data_folder).values())[:1]:
             log_offline(folder, action, object, SystemClock().now())
     except (StoreError, OSError) as error:
-        print_line(f"! this is not recorded in the journal: {error}", err=True)
+        _warn_unrecorded(str(error))
+
+
+def _warn_unrecorded(reason: str) -> None:
+    print_line(f"! this is not recorded in the journal: {reason}", err=True)
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:
@@ -109,6 +114,9 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
             return _back_up_unchanged(config.data_folder, parse_folder(request))
         if _only_reads(endpoint, request) and not _is_older(config.data_folder):
             with open_view_access(config.data_folder, SystemClock().now()) as access:
+                return await endpoint.handler(ControlBus(config, access, None), request)
+        if _only_reads(endpoint, request) and not request.get("unmask"):
+            with open_older_access(config.data_folder, partial(_warn_unrecorded, EARLIER_RELEASE)) as access:
                 return await endpoint.handler(ControlBus(config, access, None), request)
         async with open_store(config.data_folder, clock=SystemClock()) as store:
             await _keep_clock_unconfirmed(config, store)

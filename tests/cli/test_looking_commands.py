@@ -6,10 +6,12 @@ import asyncio
 import shutil
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import click
 import pytest
 from support.command_bus import CommandBus
+from support.order_bus import rewrite_in_version
 from support.subject_bus import open_subject_bus, send, small
 
 from esb import Rejected
@@ -117,3 +119,15 @@ def test_no_command_confirms_the_time(stopped):
             assert (
                 _clock_jump(db, SystemClock()) or db.execute("SELECT 1 FROM pause WHERE scope = 'clock'").fetchone()
             ), line
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stopped", ["has run"], indirect=True)
+def test_looking_leaves_the_store_of_an_earlier_release_to_that_release(stopped):
+    bus, uid = stopped
+    rewrite_in_version(Path("var/esb.db"), 19)
+    before = read_store()
+    for line in ("subject find customer=4711", "subject export customer=4711", f"dead replay {uid} --diff"):
+        result = bus.call(*line.split())
+        assert (result.exit_code, read_store() == before) == (0, True), (line, result.output)
+        assert not line.startswith("subject") or (uid in result.stdout and "not recorded" in result.stderr)

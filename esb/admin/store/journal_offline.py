@@ -4,16 +4,18 @@ get its generation, and a jump of the clock would be forgotten."""
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import SealingConnection, connection_class
 from esb.engine.store.journal_chain import OperatorAction, is_chained, log_action
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import Reader
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.open_checks import (
     DATABASE_NAME,
@@ -25,6 +27,8 @@ from esb.engine.store.sqlite.open_checks import (
 )
 from esb.errors import StoreError
 
+EARLIER_RELEASE: Final = "the store is of an earlier release"
+
 
 def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
     """Commits the record. Raises StoreError, also for a store of an earlier release, which stays as it is."""
@@ -33,6 +37,27 @@ def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -
 
 def commit_offline(folder: Path, record: Callable[[Transaction], None], now: float) -> None:
     """Like `log_offline`, for a function that writes the record."""
+    with _connect(folder) as db:
+        if migrations.needs_migration(db):
+            raise StoreError(EARLIER_RELEASE)
+        if isinstance(db, SealingConnection):
+            db.cipher = db.indexer  # a new key of the configuration takes effect only after a start
+        db.execute("BEGIN IMMEDIATE")
+        record(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now))
+        db.execute("COMMIT")
+
+
+@contextmanager
+def open_as_migrated(folder: Path) -> Iterator[Reader]:
+    """Reads the store of an earlier release as a start would make it. That release can still open it afterwards. Raises
+    StoreError."""
+    with _connect(folder) as db:
+        migrations.migrate_uncommitted(db)
+        yield Reader(db)
+
+
+@contextmanager
+def _connect(folder: Path) -> Iterator[sqlite3.Connection]:
     file = folder / DATABASE_NAME
     check_header(file)
     cipher, cause = find_store_cipher(folder)
@@ -40,14 +65,8 @@ def commit_offline(folder: Path, record: Callable[[Transaction], None], now: flo
     try:
         with lock_folder(folder), closing(connect()) as db:
             migrations.check_version(db, file)
-            if migrations.needs_migration(db):
-                raise StoreError("the store is of an earlier release")
             key_records.unlock(db, cipher, file, cause)
-            if isinstance(db, SealingConnection):
-                db.cipher = db.indexer  # a new key of the configuration takes effect only after a start
-            db.execute("BEGIN IMMEDIATE")
-            record(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now))
-            db.execute("COMMIT")
+            yield db
     except sqlite3.Error as error:
         raise as_store_error(error, file) from error
 

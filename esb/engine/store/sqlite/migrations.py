@@ -190,6 +190,15 @@ def migrate(db: sqlite3.Connection, cipher: Cipher = NO_CIPHER) -> int:
     return schema_version() - before
 
 
+def migrate_uncommitted(db: sqlite3.Connection) -> None:
+    """Migrates in a transaction that stays open and writes nothing more. Closing the connection undoes it."""
+    _add_functions(db, cipher_of(db))
+    db.execute("BEGIN IMMEDIATE")
+    for number in range(db.execute("PRAGMA user_version").fetchone()[0], schema_version()):
+        _apply(db, number)
+    db.execute("PRAGMA query_only = 1")
+
+
 def _apply(db: sqlite3.Connection, number: int) -> None:
     """Runs one migration, from this version to the next, within the open transaction."""
     step = MIGRATIONS[number - 1]
