@@ -35,6 +35,8 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
     mark = _mark_of_upload(table, upload, list(_numbers_in(rows, numbers, conditions)))
     if mark == own:
         return rows
+    if upload.delimiter == table.file.delimiter and _repeats_unclear(table, rows, numbers):
+        mark = ""  # one slip of the hand must not change the value of the cells that came with the download
     for at in conditions if mark else (*numbers, *conditions):
         known = {cells[at] for _, cells in table.rows}
         for number, cells in enumerate(rows, 1):
@@ -46,6 +48,15 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
                 )
                 raise DecodeError(f"{message}; {advice}", code="M210")
     return _changed(rows, numbers, lambda text: _convert(table, text, mark)) if mark else rows
+
+
+def _repeats_unclear(table: Table, rows: Sequence[Cells], columns: set[int]) -> bool:
+    """Whether a column has a number such as 1.250 in the same letters as the table."""
+    for at in columns:
+        same = {cells[at] for _, cells in table.rows}.intersection(cells[at] for cells in rows)
+        if any(map(UNCLEAR_NUMBER.search, same)):
+            return True
+    return False
 
 
 def _numbers_in(rows: Sequence[Cells], numbers: set[int], conditions: set[int]) -> Iterator[str]:

@@ -100,6 +100,17 @@ async def test_a_number_keeps_its_value_or_is_refused(tmp_path, own, option, dat
             assert (changes(review)[0], review["errors"]) == (("changed", "A", price), [])
 
 
+@pytest.mark.parametrize(
+    ("own", "option", "added"),
+    [(b"sku;price\nA;1,250\n", 'decimal = ","', b"B;2.5\n"), (b"sku,price\nA,1.250\n", "", b'B,"2,5"\n')],
+)
+async def test_one_number_with_another_mark_changes_no_cell_that_was_left_as_it_is(tmp_path, own, option, added):
+    async with open_table_bus(tmp_path, PRICES + option, {"lookups/prices.csv": own}) as tables:
+        review = await upload(tables, own + added, "prices.csv")
+        assert [change[:2] for change in changes(review)] == [("added", "B")]
+        assert [error["number"] for error in review["errors"]] == [2]
+
+
 async def test_a_pasted_number_that_can_be_misread_is_spelt_out(tmp_path):
     async with open_table_bus(
         tmp_path, PRICES + 'decimal = ","', {"lookups/prices.csv": b"sku;price\nA;1,50\n"}
