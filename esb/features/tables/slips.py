@@ -92,7 +92,7 @@ def _has_sum(table: Table, rows: Sequence[Row]) -> bool:
 
 def find_taken_back(table: Table, changes: Sequence[RowChange], past: Sequence[TableChange]) -> Iterator[CellProblem]:
     """The changes of a draft that reverse one of these applied changes, as far as the history has its rows."""
-    by_key = {(item["key"], item["kind"]): item for item in changes}
+    by_key: dict[tuple[str, str], RowChange] = {(item["key"], item["kind"]): item for item in changes}
     opposite = {"added": "removed", "removed": "added", "changed": "changed"}
     for applied in past:
         _, columns, rows = msgspec.json.decode(applied.summary)
