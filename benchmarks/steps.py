@@ -97,6 +97,8 @@ class Line(Struct, frozen=True):
 
 
 INTERCHANGE = b"UNB+UNOC:3+SHOP+MILL+260301:0930+7'UNH+1+ORDERS:D:96A:UN'BGM+220+4711'UNT+3+1'UNZ+1+7'"
+CHANGE = b'{"before":null,"after":{"id":7,"day":20513},"source":{"table":"orders"},"op":"c"}'
+WRITE_KEY = "{ write_key = 'json', value = 'body.Order.Country' }"
 LINES: Mapping[str, Line] = {
     "acknowledge": Line("{ acknowledge = 'contrl', counter = false }", "", "", body=INTERCHANGE),
     "answers": Line("""{ answers = '{body.Order["@id"]}' }"""),
@@ -107,6 +109,7 @@ LINES: Mapping[str, Line] = {
     "check-xsd": Line("{ check = 'order@3' }", bare=lambda: parsed(etree.XMLSchema(etree.XML(SCHEMA)).validate)),
     "cloudevent_read": Line("{ cloudevent_read = true }", EVENT, ""),
     "cloudevent_write": Line(EVENT, "", ""),
+    "debezium": Line("{ debezium = 'row', types = { day = 'Date' } }", "{ read = 'json' }", body=CHANGE),
     "decide": Line("{ decide = 'terms', into = 'body.terms' }"),
     "decrypt": Line("{ decrypt = ['body.Order.Customer.Name'] }", f"{READ}, {TOKENIZE}"),
     "delay": Line("{ delay = '1s' }"),
@@ -130,6 +133,7 @@ LINES: Mapping[str, Line] = {
     "pgp_verify": Line("{ pgp_verify = 'secret:public' }", SIGN, "", messages=20),
     "python": Line("{ python = 'pricing:discount' }"),
     "read": Line(READ, "", "", bare=lambda: parsed(tree_of)),
+    "read_key": Line("{ read_key = 'json' }", f"{READ}, {WRITE_KEY}"),
     "remove": Line("{ remove = ['body.Order.Customer.City'] }"),
     "repair": Line("{ repair = 'order@1', set = { 'body.Order.Country' = 'body.Order.Country.trim()' } }"),
     "reply": Line("{ reply = '{body.Order.Total}' }"),
@@ -145,6 +149,7 @@ LINES: Mapping[str, Line] = {
     "tokenize": Line(TOKENIZE),
     "use": Line("{ use = 'few' }"),
     "write": Line(WRITE, READ, ""),
+    "write_key": Line(WRITE_KEY),
     "xslt": Line("{ xslt = 'maps/order.xsl' }", "", "", bare=lambda: parsed(etree.XSLT(etree.XML(SHEET)))),
 }
 FORMAT = int(os.environ.get("FORMAT", "2"))

@@ -22,6 +22,7 @@ from esb.config.model import (
     OutcomeSpec,
     Place,
     TargetSpec,
+    TemplateSpec,
     UserSpec,
 )
 from esb.config.policies.retry import RetryPolicy
@@ -141,8 +142,8 @@ def _load(
     _warn_about_escapes(files, diagnostics)
     templates = RouteTemplates(merged, diagnostics, registry.components)
     expanded = apply_policies(add_dead_letter_routes(templates.expand_routes(), diagnostics), diagnostics)
-    config = ConfigBuilder(file, registry, expanded, files, diagnostics).build()
-    config = replace(config, snapshot_folder=snapshot_folder, templates=templates.specs)
+    config = ConfigBuilder(file, registry, expanded, files, diagnostics).build(templates.specs)
+    config = replace(config, snapshot_folder=snapshot_folder)
     note_store_key(config, is_on_disk=snapshot_folder is None and not text_overrides)
     return config, diagnostics.sorted(), diagnostics.errors
 
@@ -178,7 +179,7 @@ class ConfigBuilder:
         self._format = ConfigFormat(files.format)
         self._diagnostics = diagnostics
 
-    def build(self) -> Config:
+    def build(self, templates: Mapping[str, TemplateSpec]) -> Config:
         """Reads every section, then lints the result."""
         self._check_top_level()
         bus = self._read_bus()
@@ -239,6 +240,7 @@ class ConfigBuilder:
             file_texts=self._files.texts,
             holiday_files=read_holiday_files(files.folder, files.texts, stored),
             stored_tables=stored,
+            templates=templates,
             raw_values=self._merged,
             environment=self._files.environment,
             source_map=self._diagnostics.source_map,

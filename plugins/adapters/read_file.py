@@ -40,11 +40,11 @@ _UTF_16_MARKS: Final = (b"\xff\xfe", b"\xfe\xff")
 
 
 class ReadFileOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the path of the file below `folder`. `newest` is a pattern in its place."""
+    """`name` is the path of the file below `folder`. `newest` has patterns in its place."""
 
     folder: str
     name: Template | None = None
-    newest: str | None = None
+    newest: str | tuple[str, ...] = ()
     encoding: Encoding | None = None
     base64: bool = False
     max_size: Size = Size(10_000_000)
@@ -61,7 +61,8 @@ class FileReader:
         name = delivery.values.get("name")
         for part in () if name is None else name.split("/"):
             check_name(part)
-        delivery.exchange.request(f"{self._options.folder}/{name or self._options.newest}")
+        wanted = name or " ".join(file_names.as_patterns(self._options.newest))
+        delivery.exchange.request(f"{self._options.folder}/{wanted}")
         try:
             found: tuple[str, bytes] | None = await self._context.thread(self._read, name)
         except OSError as error:
@@ -89,7 +90,7 @@ class FileReader:
 
     def _newest(self, folder: Path) -> list[str]:
         with os.scandir(folder) as entries:
-            matching = [item for item in entries if file_names.matches(item.name, str(self._options.newest))]
+            matching = [item for item in entries if file_names.matches(item.name, self._options.newest)]
             ages = [(item.stat().st_mtime_ns, item.name) for item in matching if item.is_file()]
         return [max(ages)[1]] if ages else []
 
@@ -125,11 +126,11 @@ class FileReader:
 
 
 def _check(options: ReadFileOptions) -> None:
-    if (options.name is None) == (options.newest is None):
+    if (options.name is None) == (not options.newest):
         raise OptionError("name", "it needs either name or newest", 'write name = "{body}" or newest = "*.csv"')
-    if options.newest is not None:
+    for pattern in file_names.as_patterns(options.newest):
         try:
-            file_names.check_pattern(options.newest)
+            file_names.check_pattern(pattern)
         except ValueError as error:
             raise OptionError("newest", "this pattern can match no file", 'write for example "*.csv"') from error
 

@@ -179,7 +179,7 @@ BESIDE = {
     "auth private_key": '[auth.x]\noauth2 = "https://x/t"\nid = "u"\n{line}',
     **{
         f"auth {key}": '[auth.x]\nlogin = "POST https://x/"\n{line}'
-        for key in ("form", "json", "headers", "ok", "send", "lifetime", "refused")
+        for key in ("form", "json", "headers", "ok", "send", "lifetime", "refused", "query", "fields")
     },
     "auth body": '[auth.x]\nlogin = "POST https://x/"\nheaders.Content-Type = "text/xml"\n{line}',
     "auth cookies": '[auth.x]\nlogin = "POST https://x/"\nsend.X-Id = "{{body}}"\n{line}',

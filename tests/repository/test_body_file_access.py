@@ -10,6 +10,7 @@ from support.paths import ROOT
 _FOLDER = re.compile(r"""/ ["']bodies["']|Path, \w+, "bodies"|BODIES_FOLDER|bodies\.folder|body_file\.folder""")
 MAY_NAME_THE_FOLDER = {
     "esb/admin/store_access.py",
+    "esb/features/erasure/store/full_search.py",
     "esb/features/workers/backup.py",
     "esb/features/workers/message_forwarding.py",
     "esb/engine/store/opening.py",

@@ -51,6 +51,8 @@ IMPORTED_LATE = (
     "esb.features.workers.workers_api",
     "esb.admin.messages.live_tests",
     "esb.features.counters.node_owner",
+    "esb.features.cluster.losses",
+    "esb.features.cluster.rabbitmq.interfaces",
     "esb.features.cluster.nodes.membership",
     "esb.features.cluster.nodes.receipts",
     "esb.features.cluster.nodes.group_node",

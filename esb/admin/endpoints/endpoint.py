@@ -138,7 +138,8 @@ def _require(item: Parameter) -> bool:
 
 
 _TYPES: Mapping[str, type] = {"string": str, "boolean": bool, "array": list, "object": dict}
-_BASE64 = re.compile(r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
+_BASE64 = re.compile(r"[A-Za-z0-9+/]*={0,2}")
+"""A repeated group of four letters would take 30 bytes of memory for each byte of an upload."""
 
 
 def _check_value(item: Parameter, value: Any) -> Any:
@@ -157,6 +158,6 @@ def _check_value(item: Parameter, value: Any) -> Any:
         raise BadRequest(f"{item.name} must contain only texts")
     if "enum" in item.schema and value not in item.schema["enum"]:
         raise NotFound(f"{item.name} must be one of {', '.join(item.schema['enum'])}")
-    if item.schema.get("format") == "byte" and not _BASE64.fullmatch(content):
+    if item.schema.get("format") == "byte" and (len(content) % 4 or not _BASE64.fullmatch(content)):
         raise BadRequest(f"{item.name} must be base64")
     return value

@@ -76,7 +76,8 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
         _report(("alert", alert.name), mistakes, diagnostics)
     owners = {config.defaults.owner, *(item.owner for item in config.routes.values())}
     owners |= {item.owner for item in config.targets.values()}
-    approvers = [name for use in find_table_uses(config) for name in use.options.get("approvers", ())]
+    uses = () if diagnostics.errors else find_table_uses(config)
+    approvers = [name for use in uses for name in use.options.get("approvers", ())]
     approvers += [name for template in config.templates.values() for name in template.approvers]
     owners |= {without_provider(name, config) for name in listed_names(config, approvers)}
     for name, channel in config.channels.items():

@@ -122,8 +122,8 @@ def _save_keys(transaction: Transaction, computed: Mapping[int, BusinessKeys]) -
     """Adds the keys that each message lacks. Returns the number of messages that have got one."""
     db, count = transaction.db, 0
     for row, keys in computed.items():
-        stored = db.execute("SELECT keys FROM message WHERE id = ? AND body IS NOT NULL", (row,)).fetchone()
-        known = unpack_keys(stored[0]) if stored else keys  # it was pruned or erased just now
+        stored = db.execute("SELECT keys FROM message WHERE id = ? AND body IS NOT NULL", (row,)).fetchall()
+        known = next((unpack_keys(packed) for (packed,) in stored), keys)  # none: it was pruned or erased just now
         if new := {name: value for name, value in keys.items() if name not in known}:
             db.executemany("INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)", keyed_rows(new, row))
             db.execute("UPDATE message SET keys = ? WHERE id = ?", (pack({**known, **new}), row))

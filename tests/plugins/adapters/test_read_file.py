@@ -69,6 +69,7 @@ async def test_the_newest_file_is_not_one_that_is_being_uploaded(docs):
         (docs / name).write_text(name)
         os.utime(docs / name, (100 - age, 100 - age))
     assert await read(docs, "", 'newest = "*"') == "a.TXT"
+    assert await read(docs, "", 'newest = ["*.md", "b.*"]') == "b.txt"
 
 
 async def test_a_missing_file_is_a_miss_but_a_missing_folder_is_an_outage(docs):

@@ -11,6 +11,7 @@ import msgspec
 
 from esb.engine.store.outbox.delivery_batches import BATCH_NOTE
 from esb.engine.store.outbox.rows import fingerprint
+from esb.engine.store.sqlite.selects import select_value
 from esb.features.erasure.store.subject import ERASED, Subject
 
 _IN: Final = "(SELECT value FROM json_each(?))"
@@ -32,13 +33,14 @@ def without_response(text: str) -> str:
 def find_responses(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> set[tuple[int, int]]:
     """Delivery and message of the copies that other messages have. Retention may have deleted the subject's member of a
     batch, so a response with the value counts too."""
-    named = (cells[:2] for cells in db.execute(_OF_BATCHES) if subject.is_in(cells[2:])) if subject.is_distinct else ()
+    rows = db.execute(_OF_BATCHES) if subject.is_distinct else ()
+    named = ((row, message) for row, message, *texts in rows if subject.is_in(texts))
     return {(row, message) for row, message in (*_find_other_members(db, set(erased)), *named) if message not in erased}
 
 
 def find_route(db: sqlite3.Connection, delivery: int) -> str | None:
     """The route of a delivery; None when it was pruned."""
-    route: str | None = (db.execute(_TEXTS, (delivery,)).fetchone() or (None,))[0]
+    route: str | None = select_value(db, _TEXTS, (delivery,))
     return route
 
 

@@ -125,6 +125,7 @@ class RangedDirectory:
         self.response = [{"type": "searchResEntry", "dn": "cn=all", "raw_attributes": values}]
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # open_ldap, which hides those of ldap3, is not called
 def test_all_ranges_of_a_large_group_are_read(monkeypatch):
     options = LdapOptions(ldap="", base="", filter=FilterTemplate(""), lists=("member",))
     directory = DirectorySearch(options, SimpleNamespace())
