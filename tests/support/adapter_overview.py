@@ -25,6 +25,7 @@ KNOWN = {
     "imap": ("mail.md", "Dovecot"),
     "jsonl": ("../formats/text.md", "curl"),
     "kafka": ("kafka.md", "Kafka 4"),
+    "ldap": ("ldap.md", "OpenLDAP, Samba"),
     "mllp": ("mllp.md", "python-hl7, a raw socket"),
     "mqtt": ("mqtt.md", "mosquitto"),
     "poll": ("http.md", "aiohttp"),

@@ -246,7 +246,7 @@ class Publisher:
         if self._options.pass_headers:
             passed = self._passed(delivery, own)
             encoded[:0] = [(header.name, passed_bytes(header)) for header in passed.headers]
-            exchange.headers = own | passed.remark
+            exchange.headers = {**passed.texts, **own, **passed.remark}
         if attributes:  # passed headers may have those of another event
             exchange.headers = {**exchange.headers, **attributes}
             encoded = [pair for pair in encoded if pair[0] in own or not pair[0].lower().startswith(KAFKA.prefix)]
