@@ -172,7 +172,7 @@ async def test_an_attempt_that_is_under_way_is_named_and_its_response_is_not_sto
         assert receipt["targets"][0]["queued"] == 1
         assert receipt["not_reached"][0]["name"] == "target erp"
         assert (await bus.bus.store.query(read_journey, uid)).deliveries[0].note == "may have been sent"
-        assert list(await bus.bus.store.query(proof._find_outside, has_broker=True)) == [("broker", "")]
+        assert await bus.bus.store.query(proof._count_queued) == 1
         assert files_with(tmp_path / "var", ANN) == []
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
