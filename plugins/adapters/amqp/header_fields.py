@@ -13,7 +13,9 @@ from esb_plugins.adapters.broker_headers import as_bytes
 
 from esb import HeaderType, PassedHeader
 
-_BROKER_HEADERS: Final = ("x-death", "x-first-death-", "x-last-death-", "x-delivery-count", "x-stream-offset")
+_BROKER_HEADERS: Final = (
+    "x-death", "x-first-death-", "x-last-death-", "x-delivery-count", "x-acquired-count", "x-stream-offset",
+)  # fmt: skip
 _TYPES: Final = {
     **{kind: HeaderType("number", f"amqp:{chr(kind)}") for kind in b"bBsuIilLfdTD"},
     **{kind: HeaderType("json") for kind in b"FAV"},

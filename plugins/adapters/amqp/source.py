@@ -97,8 +97,10 @@ class UnacknowledgedMessages:
 
 def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
     """The message without the values that differ between its deliveries."""
-    headers = {name: value for name, value in message.properties.headers.items() if name not in _COUNT_HEADERS}
-    return replace(message, tag=0, properties=replace(message.properties, headers=headers))
+    properties = message.properties
+    headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
+    fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}
+    return replace(message, tag=0, properties=replace(properties, headers=headers, fields=fields))
 
 
 class QueueOptions(Protocol):
