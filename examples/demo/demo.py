@@ -260,8 +260,8 @@ class Demo:
         say("5. Somebody edits the configuration, and reads the customer from a field that does not exist.")
         say("   Before the change runs, esb shows what it would have done to the real orders (esb plan):")
         impact = json.loads(esb("plan", "-f", "routes.next.toml", "--json"))["impact"]
-        (group,) = impact["groups"]
-        say(f"       {group['count']} of the last {impact['looked']} messages would change: {group['details'][0]}")
+        group = impact["groups"][0]
+        say(f"       {impact['changed']} of the last {impact['looked']} messages would change: {group['details'][0]}")
 
     def canary(self) -> None:
         """Tries the wrong map on some orders, waits until esb undoes it, and sends the wrong order again."""

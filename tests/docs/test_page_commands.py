@@ -37,6 +37,7 @@ NOT_RUN = {
 }
 """What is not typed here, and why."""
 ELSEWHERE = {
+    "docs/tasks/standby.md": "tests/deploy/test_standby_files.py",
     "docs/tasks/record-traffic.md": "tests/testing/test_recordings.py",
     "docs/tasks/write-a-broker-adapter.md": "tests/docs/test_redis_streams.py",
     "README.md": "tests/docs/test_readme.py",

@@ -118,6 +118,7 @@ NOT_HERE = {
     "esb tail": "ends with Ctrl-C; with --count it is typed",
     "esb mock shop --script '503 Retry-After=5' --script 'down for 1m' --script 200": "the same, on the page of tests",
     "esb consent erp": "waits for a user with a browser; tests/auth/test_token_requests.py types it",
+    "esb tables replay TABLE CHANGE --delivered": "needs a changed lookup; tests/features/replay/test_changed.py has one",
     "esb consent crm": "the same",
     "esb new map": "needs a name and samples",
     "esb workbench": "ends with Ctrl-C; the tutorial types it",

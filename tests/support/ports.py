@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from functools import cache
 
 FIRST, PART, PARTS = 10_000, 1_000, 22
+REFUSED_BY_BROWSERS = 10_080
 
 
 @cache
@@ -28,7 +29,7 @@ def _own_ports() -> Iterator[int]:
             reservation.bind(f"\0esb-test-ports-{begin}")
         except OSError:
             continue
-        return itertools.cycle(range(begin, begin + PART))
+        return itertools.cycle(port for port in range(begin, begin + PART) if port != REFUSED_BY_BROWSERS)
     raise OSError(f"all {PARTS} parts of the ports are reserved by other test processes")
 
 

@@ -77,7 +77,7 @@ class ChangedSet(Struct, frozen=True):
             for item in found["deliveries"]
         ]  # fmt: skip
         columns = [*keys, "delivery", "route", "target", "accepted", "fields", "new and old value"]
-        wanted = visit.request.query.get("format", "")
+        wanted = visit.request.query.get("format", "csv")
         data, ending, media = await asyncio.to_thread(_write_sheet, columns, rows, wanted)
         disposition = f'attachment; filename="delivered-with-old-values.{ending}"'
         return web.Response(body=data, headers={"Content-Type": media, "Content-Disposition": disposition})

@@ -14,7 +14,7 @@ from esb.message.passed_headers import LEFT_OUT
 from esb.plugin.codecs import Codec
 from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.source_session import Session, open_session
-from esb.testing.plugin_checks.targets import NO_PEER, open_target_session
+from esb.testing.plugin_checks.targets import open_target_session
 from esb.testing.plugin_checks.trial import Trial
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, wait_until
 
@@ -41,19 +41,22 @@ async def check_source_contents(trial: Trial) -> None:
     """Lets the peer send bodies that are not of the sample's format."""
     if trial.sample.source_peer is None:
         return
-    with trial.report.rule(UNDERSTOOD):
-        if not trial.sample.verdicts:
-            raise NotTried("its protocol has no acknowledgement")
-        async with open_session(trial) as session:
-            for body in (item for item in (b"", b"?") if item != trial.sample.keep_alive):
-                if await _is_acknowledged(session, body) and not session.accept.stored:
-                    raise Violation(f"lost: the body {body!r} is acknowledged, and has not reached accept")
-                session.accept.stored.clear()
+    if trial.sample.verdicts:
+        with trial.report.rule(UNDERSTOOD):
+            await _try_strange_bodies(trial)
     with trial.report.rule(ENCODING):
         async with open_session(trial) as session:
             await _is_acknowledged(session, _with_letter(trial.sample.body, _LATIN_1))
             for offer in session.accept.stored:
                 _require_letter(trial.sample.body, offer.body)
+
+
+async def _try_strange_bodies(trial: Trial) -> None:
+    async with open_session(trial) as session:
+        for body in (item for item in (b"", b"?") if item != trial.sample.keep_alive):
+            if await _is_acknowledged(session, body) and not session.accept.stored:
+                raise Violation(f"lost: the body {body!r} is acknowledged, and has not reached accept")
+            session.accept.stored.clear()
 
 
 async def _is_acknowledged(session: Session, body: bytes) -> bool:
@@ -66,22 +69,17 @@ async def _is_acknowledged(session: Session, body: bytes) -> bool:
 
 async def check_target_contents(trial: Trial) -> None:
     """Delivers a body that is not UTF-8, and a message with a header."""
-    if trial.component.targets is not None:
+    if trial.component.targets is not None or trial.sample.target_peer is None:
         return
     with trial.report.rule(ENCODING):
-        if trial.sample.target_peer is None:
-            raise NotTried(NO_PEER)
         async with open_target_session(trial) as session:
             body = _with_letter(trial.sample.body, _LATIN_1)
             if await session.deliver(replace(session.new_delivery(), content=body, size=len(body))) is None:
                 for arrived, _ in session.script.seen:
                     _require_letter(trial.sample.body, arrived)
-    with trial.report.rule("pass_headers passes a header on, or names it as left out"):
-        if "pass_headers" not in trial.component.options.__struct_fields__:
-            raise NotTried("it has no such option")
-        if trial.sample.target_peer is None:
-            raise NotTried(NO_PEER)
-        await _try_passed_header(trial)
+    if "pass_headers" in trial.component.options.__struct_fields__:
+        with trial.report.rule("pass_headers passes a header on, or names it as left out"):
+            await _try_passed_header(trial)
 
 
 async def _try_passed_header(trial: Trial) -> None:

@@ -17,7 +17,7 @@ from esb.errors import ConfigError
 from esb.network.tls import Tls
 from esb.plugin.location import Location
 from esb.testing.plugin_checks.examples import Example
-from esb.testing.plugin_checks.findings import NotTried, Violation
+from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.trial import Trial
 
 MISSING_FILE: Final = "missing-file.pem"
@@ -56,7 +56,7 @@ def _try_missing_files(trial: Trial) -> list[str]:
     tried: dict[str, Any] = {key: MISSING_FILE for key in _options_of_type(trial, str) if _FILE_OPTION.fullmatch(key)}
     tried |= {key: {"ca": MISSING_FILE} for key in _options_of_type(trial, Tls)}
     if not tried:
-        raise NotTried("no option names a file")
+        return ["no option names a file"]
     given = Example(trial.component).options
     for key, value in tried.items():
         if (
@@ -72,7 +72,7 @@ def _try_locations(trial: Trial) -> str:
     component = trial.component
     other = trial.registry.components.get(("source" if component.kind == "target" else "target", component.name))
     if other is None:
-        raise NotTried("it has only one direction")
+        return "it has only one direction"
     if component.locations is None:
         if other.locations is not None:
             raise Violation(f"only the {other.kind} declares its locations, so they cannot be compared")
