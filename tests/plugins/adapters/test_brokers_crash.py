@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import random
 from collections import defaultdict
 from uuid import uuid4
@@ -22,6 +23,7 @@ from support.stomp_peers import other_client
 from support.waiting import TIMEOUT_S, delay_fault, until
 
 BURSTS, BURST = 2, 5
+STUCK_S = 60
 BROKERS = ("kafka", "mqtt", "stomp", "sqs")
 NEXT = dict(zip(BROKERS, (*BROKERS[1:], BROKERS[0]), strict=True))
 """A message goes to its own broker, to this one, and to a witness over HTTP."""
@@ -150,7 +152,17 @@ class Brokers:
 
 
 async def wait_for_all(running_bus, brokers):
+    """Artemis can go on counting a message as delivered to a connection that a kill has ended. It stays in its journal,
+    and comes again only after a restart of the broker."""
+    restart_at = asyncio.get_running_loop().time() + STUCK_S
+
     async def has_delivered_all():
+        nonlocal restart_at
+        if asyncio.get_running_loop().time() > restart_at:
+            restart_at = math.inf
+            if not await brokers.has_witnessed(brokers.acknowledged["stomp"]):
+                await brokers.take_away("stomp")
+                await brokers.bring_back("stomp")
         if not await brokers.has_witnessed(set().union(*brokers.acknowledged.values())):
             return False
         return not any(book["left"] for book in (await running_bus.ask("/account"))[1]["books"])
