@@ -23,10 +23,11 @@ from esb.auth.oauth2 import renewal_time
 from esb.auth.secret_texts import Resolve, SecretTexts, without_secrets
 from esb.clock import Clock
 from esb.config.model import AuthSpec
-from esb.config.policies.logins import RESPONSE_VARIABLES, SECRET_REFERENCE
+from esb.config.policies.logins import RESPONSE_VARIABLES
 from esb.config.sections.option_values import leaves
 from esb.errors import DeliveryError, ExpressionError, MissingField, Unauthorized, Unavailable
 from esb.expressions import Environment
+from esb.expressions.secret_references import REFERENCE
 from esb.message.message import CaselessHeaders
 from esb.plugin.option_types import Duration
 from esb.redaction import MIN_SECRET_CHARS, one_line
@@ -167,7 +168,7 @@ class Tickets:
 
     def _fill(self, name: str, template: str, scope: Mapping[str, Any], texts: SecretTexts) -> str:
         """Secrets are put into the template's own text only: a response cannot name one."""
-        escaped = SECRET_REFERENCE.sub(lambda found: "{" + found[0] + "}" if found[1] else found[0], template)
+        escaped = REFERENCE.sub(lambda found: "{" + found[0] + "}" if found[1] else found[0], template)
         parts = []
         for segment in self._environment.compile_template(escaped).segments:
             if isinstance(segment, str):

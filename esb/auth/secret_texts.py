@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from esb.config.policies.logins import SECRET_REFERENCE
+from esb.expressions.secret_references import REFERENCE
 from esb.message.masking import spellings_of
 from esb.redaction import HIDDEN
 
@@ -22,7 +22,7 @@ class SecretTexts:
 
     def text(self, text: str, escape: Callable[[str], str] = str) -> str:
         """The text with the escaped value of each `secret:NAME`."""
-        return SECRET_REFERENCE.sub(lambda found: escape(self._read(found[1] or found[2])), text)
+        return REFERENCE.sub(lambda found: escape(self._read(found[1] or found[2])), text)
 
     def tree(self, value: Any) -> Any:
         if isinstance(value, Mapping):

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-SECRET_REFERENCE: Final = re.compile(r"\{secret:([\w.-]{1,200})\}|secret:([\w.-]{0,199}\w)")
-"""A secret within a text. Braces separate its name from the letters behind it."""
 RESPONSE_VARIABLES: Final = frozenset({"status", "header", "cookie", "body"})
 """The variables of the expressions of a login call."""
 

@@ -10,11 +10,12 @@ from urllib.parse import parse_qsl
 from msgspec.structs import replace
 
 from esb.config.model import AuthSpec, Place
-from esb.config.policies.logins import RESPONSE_VARIABLES, SECRET_REFERENCE, LoginCall, TokenRequest
+from esb.config.policies.logins import RESPONSE_VARIABLES, LoginCall, TokenRequest
 from esb.config.sections.option_values import leaves
 from esb.config.toml import structs
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Environment, ExpressionProblems
+from esb.expressions.secret_references import REFERENCE
 from esb.plugin.option_types import Duration
 
 R = TypeVar("R", LoginCall, TokenRequest)
@@ -131,7 +132,7 @@ def _check_expressions(call: LoginCall, place: Place, diagnostics: Diagnostics) 
     environment = Environment(variables=RESPONSE_VARIABLES)
     texts: dict[Place, str | None] = {("ok",): call.ok, ("refused",): call.refused, ("lifetime",): call.lifetime}
     for filled in _FILLED_KEYS:
-        texts |= {(filled, name): SECRET_REFERENCE.sub("", text) for name, text in getattr(call, filled).items()}
+        texts |= {(filled, name): REFERENCE.sub("", text) for name, text in getattr(call, filled).items()}
     for key, text in texts.items():
         try:
             if text is not None:
@@ -149,13 +150,13 @@ def _check_secrets(
     for at, text in leaves({key: content[key] for key in _SENT_KEYS if key in content}, place):
         if not isinstance(text, str):
             continue
-        for found in SECRET_REFERENCE.finditer(text):
+        for found in REFERENCE.finditer(text):
             if (name := found[1] or found[2]) not in secrets:
                 message = f'{message_prefix(place)}no secret named "{name}"'
                 diagnostics.add(at, "E213", message, suggest_name(name, secrets), offset=found.start())
         fields = parse_qsl(text.partition("?")[2]) if at == (*place, "login") else [(str(at[-1]), text)]
         for name, value in fields:
-            is_literal = not SECRET_REFERENCE.search(value) and not (at[len(place)] in _FILLED_KEYS and "{" in value)
+            is_literal = not REFERENCE.search(value) and not (at[len(place)] in _FILLED_KEYS and "{" in value)
             if _SECRET_FIELD.search(name) and is_literal and value.lower() not in ("", "fetch"):
                 hint = f'write "secret:NAME" as the value of {name}, and declare NAME under [secrets]'
                 diagnostics.add(at, "E172", f"{message_prefix(place)}the configuration contains a secret", hint)
