@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 HERE = Path(__file__).resolve().parent
 NEEDS = ("faststream", "aio_pika", "aiohttp", "aiokafka", "httptools", "lxml", "msgspec", "uvicorn", "uvloop")
 """What the FastStream jobs import."""
-KEEP = ', keep = "undelivered"'
+KEEP_PLACES = {"from_queue": 'queue = "orders"', "from_file": 'split = "rows"'}
+"""The text of a job's table that `keep` may follow."""
 
 
 @dataclass(frozen=True)
@@ -67,17 +68,16 @@ def esb(python: str = sys.executable) -> Product:
     return Product("esb", "its outbox", "", command)
 
 
-def esb_keeping_all(python: str = sys.executable) -> Product:
-    """This bus as it is without `keep`, for the jobs that have that key."""
+def esb_counting(python: str = sys.executable) -> Product:
+    """This bus with `keep = "undelivered"`, for the jobs that have a place for that key."""
 
     def command(job: str, place: Place) -> list[str]:
         started = esb(python).command(job, place)
         table = place.folder / "routes.toml"
-        table.write_text(table.read_text().replace(KEEP, ""))
+        table.write_text(table.read_text().replace(KEEP_PLACES[job], f'{KEEP_PLACES[job]}, keep = "undelivered"'))
         return started
 
-    jobs = [path.stem for path in (HERE / "routes").glob("*.toml") if KEEP in path.read_text()]
-    return Product("esb keeping all", "its outbox", "", command, only=jobs)
+    return Product("esb keeping undelivered", "its outbox", "", command, only=list(KEEP_PLACES))
 
 
 def esb_with_workers(python: str = sys.executable) -> Product:
@@ -168,4 +168,4 @@ def found(options: Mapping[str, str] = os.environ) -> list[Product]:
     """All of them, esb first: PEERS_BENTO and PEERS_FASTSTREAM name a program and a Python that are not on the path."""
     java, python = camel(), faststream(options.get("PEERS_FASTSTREAM", ""))
     peers = [java, in_batches(java, 2), bento(options.get("PEERS_BENTO", "")), python, in_batches(python, 1)]
-    return [esb(), esb_keeping_all(), esb_with_workers(), *peers]
+    return [esb(), esb_counting(), esb_with_workers(), *peers]
