@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from secrets import token_hex
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from esb_plugins.formats.hl7.blocks import Block
-from esb_plugins.formats.hl7.headers import CONTROL_ID_LENGTH, Header, with_carriage_returns
+from esb_plugins.formats.hl7.headers import CONTROL_ID_LENGTH, Header, is_usual_message, with_carriage_returns
 
 from esb import DecodeError, Problem, quoted
 
@@ -32,22 +33,24 @@ _NEXT_ANSWER: Final = re.compile(rb"[\r\n][\x0b\x1c]*(?=MSH\W)")
 
 def acknowledge(header: Header, code: str, now: float, problems: Sequence[Problem] = (), control_id: str = "") -> bytes:
     """The ACK of a message, with its separators, version and charset, and an ERR for each problem."""
-    is_old = header.components(12)[0][:3] in ("2.0", "2.1", "2.2", "2.3", "2.4")
-    kind = ["ACK", header.components(9)[1], "" if is_old else "ACK"]
+    fields, component = header.fields, header.separators.component
+    is_old = fields[12].partition(component)[0][:3] in ("2.0", "2.1", "2.2", "2.3", "2.4")
+    kind = component.join(["ACK", header.components(9)[1], "" if is_old else "ACK"]).rstrip(component)
     never = "NE" if header.is_enhanced else ""
-    lines = [
-        header.line(
-            "MSH", *(header.field(number) for number in (2, 5, 6, 3, 4)),
-            f"{datetime.fromtimestamp(now, UTC):%Y%m%d%H%M%S%z}", "",
-            header.separators.component.join(kind).rstrip(header.separators.component),
-            control_id or token_hex(CONTROL_ID_LENGTH // 2), header.field(11) or "P", header.field(12) or "2.5.1",
-            "", "", never, never, "", header.field(18),
-        ),
-        header.line(
-            "MSA", code, header.field(10), *(header.written(item.message[:MAX_TEXT_LENGTH]) for item in problems[:1])
-        ),
-    ]  # fmt: skip
-    return b"".join(lines + [_error_segment(header, item, is_old=is_old) for item in problems[:MAX_ERRORS]])
+    first = header.line(
+        "MSH", fields[2], fields[5], fields[6], fields[3], fields[4], _timestamp(int(now)), "", kind,
+        control_id or os.urandom(CONTROL_ID_LENGTH // 2).hex(), fields[11] or "P", fields[12] or "2.5.1",
+        "", "", never, never, "", fields[18],
+    )  # fmt: skip
+    if not problems:
+        return first + header.line("MSA", code, fields[10])
+    result = header.line("MSA", code, fields[10], header.written(problems[0].message[:MAX_TEXT_LENGTH]))
+    return b"".join([first, result, *(_error_segment(header, item, is_old=is_old) for item in problems[:MAX_ERRORS])])
+
+
+@lru_cache(1)
+def _timestamp(second: int) -> str:
+    return f"{datetime.fromtimestamp(second, UTC):%Y%m%d%H%M%S%z}"
 
 
 def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
@@ -77,12 +80,16 @@ class Acknowledgement(NamedTuple):
     def read(cls, answer: bytes) -> Acknowledgement:
         """Raises DecodeError for an answer without a valid MSA."""
         header = Header.read(answer)
-        lines = with_carriage_returns(Block(answer, 1)).decode("latin-1").split("\r")[:-1]
-        segments = [line.split(header.separators.field) for line in lines]
-        msa = next(([*fields, "", ""] for fields in segments if fields[0] == "MSA"), ["", "", ""])
-        if msa[1].strip() not in CODES:
-            raise DecodeError("it has no MSA with an acknowledgement code")
-        return cls(header, segments, msa[1].strip(), header.separators.unescape(msa[2]).strip())
+        message = answer if is_usual_message(answer) else with_carriage_returns(Block(answer, 1))
+        marks = header.separators
+        segments = [line.split(marks.field) for line in message.decode("latin-1").split("\r")[:-1]]
+        for fields in segments:
+            if fields[0] == "MSA":
+                code, control_id, *_ = *fields[1:3], "", ""
+                if code.strip() in CODES:
+                    return cls(header, segments, code.strip(), marks.unescape(control_id).strip())
+                break
+        raise DecodeError("it has no MSA with an acknowledgement code")
 
     def _msa(self, number: int) -> str:
         return next(("".join(fields[number : number + 1]) for fields in self.segments if fields[0] == "MSA"), "")
@@ -107,6 +114,8 @@ class Acknowledgement(NamedTuple):
     @property
     def reason(self) -> str:
         """The code with the texts of MSA and ERR."""
+        if len(self.segments) == 2 and len(self.segments[1]) <= 3:  # MSH, and an MSA without a text
+            return self.code
         texts = [self._msa(3), *(text or " ".join(condition[:2]) for condition, text in self._errors())]
         detail = "; ".join(self.header.readable(text) for text in dict.fromkeys(texts) if text.strip())
         return f"{self.code}: {detail[:500]}" if detail else self.code

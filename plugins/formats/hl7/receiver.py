@@ -64,16 +64,22 @@ class Receiver:
     def incoming(self, peer: str, *, as_new: bool = False) -> Incoming:
         """The message for `accept`; with `as_new` it is no duplicate. Raises DecodeError when it has no MSH."""
         header = self._read_header()
+        fields, component, readable = header.fields, header.separators.component, header.readable
         kind, event = header.components(9)[:2]
-        fields = {"type": kind, "event": event, "control_id": header.field(10)}
-        fields |= {"application": header.components(3)[0], "facility": header.components(4)[0]}
-        about = {name: header.readable(text[:200]) for name, text in fields.items()}
+        about = {
+            "type": readable(kind[:200]),
+            "event": readable(event[:200]),
+            "control_id": readable(fields[10][:200]),
+            "application": readable(fields[3].partition(component)[0][:200]),
+            "facility": readable(fields[4].partition(component)[0][:200]),
+            "peer": peer,
+        }
         # Control ids restart, and several senders use the same ones: only equal bytes are the same message.
         once = f"{about['control_id']}:{sha256(self._message).hexdigest()[:32]}"
         return Incoming(
             body=self._message,
-            about={**about, "peer": peer},
-            once=once if header.field(10) and self._options.repeats == "recognise" and not as_new else None,
+            about=about,
+            once=once if fields[10] and self._options.repeats == "recognise" and not as_new else None,
             media_type=Header.MEDIA_TYPE,
             can_reject=self._accepts_error_acks,
             on_stored=self._on_stored,

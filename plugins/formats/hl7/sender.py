@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, split_answers
 from esb_plugins.formats.hl7.blocks import read_blocks
-from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
+from esb_plugins.formats.hl7.headers import Header, control_id_of, is_usual_message, with_carriage_returns
 
 from esb import DecodeError, Duration, MaybeSent, PoolOptions, Receipt, Rejected, Reply, Unavailable, quoted
 
@@ -20,7 +20,6 @@ RESULT_WAIT_S: Final = 2.0
 MIN_RESULT_WAIT_S: Final = 0.01
 _MSA: Final = re.compile(r"MSA([^\w\s])([AC][AER])\b\1?((?:(?!\1)[^\r\n]){0,200})")
 """The field separator, MSA-1 and MSA-2."""
-_UNUSUAL_SEGMENT: Final = re.compile(rb"\r(?:[^A-Z]|MSH|[BF][HT]S)")
 
 
 class SenderOptions(PoolOptions, frozen=True, kw_only=True):
@@ -84,14 +83,14 @@ class Sender:
             header = given = Header.read(body)
         except DecodeError as error:
             raise Rejected(f'it cannot be sent: {error}; add write = "hl7"') from None
-        if options.control_id == "delivery" or not header.field(10).strip():
+        if options.control_id == "delivery" or not header.fields[10].strip():
             header = header.with_field(10, control_id_of(delivery_id))
         if header.is_enhanced and not (header.asks_for(15, success=True) or header.asks_for(16, success=True)):
             # without an acknowledgement the arrival of the message would be unknown
             header = header.with_field(15, "AL")
         self.header = header
-        self.control_id = header.separators.unescape(header.field(10)).strip()
-        self.message = body if _is_usual(body) else _one_message(body)
+        self.control_id = header.separators.unescape(header.fields[10]).strip()
+        self.message = body if is_usual_message(body) else _one_message(body)
         if header is not given:
             self.message = bytes(header) + self.message[self.message.index(b"\r") :]
 
@@ -137,12 +136,6 @@ class Sender:
             self._foreign += 1
         if self._foreign >= MAX_FOREIGN_ANSWERS:
             raise MaybeSent(f"the peer answers other messages only; {self.skipped}", evidence=answer)
-
-
-def _is_usual(body: bytes) -> bool:
-    """Whether the body is one message whose segments end as the standard says."""
-    has_ends = body.startswith(b"MSH") and body.endswith(b"\r") and not body.endswith(b"\x1a\r")
-    return has_ends and b"\n" not in body and b"\x1c" not in body and _UNUSUAL_SEGMENT.search(body) is None
 
 
 def _one_message(body: bytes) -> bytes:
