@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, Final, Literal
 
-from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Block, Lines, read_blocks
+from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Block, Lines, blocks_of, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.edits import is_of_message, numbered_path, resolve
 from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, split_name
@@ -205,25 +205,28 @@ class Hl7Codec:
         batch = self._batch_reader()
         if self._is_xml:
             return self._decoded(self._read_xml(body, batch, self._build, many=many))
-        messages = [self._read_message(block) for block in self._messages([body], batch)]
-        return self._decoded(batch.tree(messages, many=many), body)
+        messages, lines = [], None
+        for block in batch.messages(blocks_of(body, only_cr=self._only_cr), self._charsets):
+            message, lines = self._read_message(block)
+            messages.append(message)
+        is_single = len(messages) == 1 and not batch.envelope
+        return self._decoded(batch.tree(messages, many=many), body, lines if is_single else None)
 
-    def _decoded(self, tree: Any, er7: bytes = b"") -> Decoded:
-        original = Original(tree, er7, self._charsets if er7 else None, only_cr=self._only_cr)
+    def _decoded(self, tree: Any, er7: bytes = b"", lines: Lines | None = None) -> Decoded:
+        original = Original(tree, er7, self._charsets if er7 else None, lines, only_cr=self._only_cr)
         return Decoded(tree, memory=original, plain=True, annotate=original.annotate)
 
-    def _part(self, tree: Any, raw: bytes, line: int | None, outer: Any, *, is_message: bool) -> Part:
-        decoded = self._decoded(tree, raw if is_message and not self._is_xml else b"")
+    def _part(
+        self, tree: Any, raw: bytes, line: int | None, outer: Any, *, is_message: bool, lines: Lines | None = None
+    ) -> Part:
+        decoded = self._decoded(tree, raw if is_message and not self._is_xml else b"", lines)
         return Part(tree, raw, line, outer, memory=decoded.memory, annotate=decoded.annotate)
 
     def _batch_reader(self) -> BatchReader:
         return BatchReader(counts="count" not in self._options.tolerate, exact=self._options.exact)
 
-    def _read_message(self, block: Block) -> dict[str, Any]:
+    def _read_message(self, block: Block) -> tuple[dict[str, Any], Lines | None]:
         return read_message(block, self._charsets, self._build, exact=self._options.exact)
-
-    def _messages(self, chunks: Iterable[bytes], batch: BatchReader) -> Iterator[Block]:
-        return batch.messages(read_blocks(chunks, int(self._options.max_size), only_cr=self._only_cr), self._charsets)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """One message, or one segment as `parts` has written it."""
@@ -286,14 +289,15 @@ class Hl7Codec:
 
     def _message_parts(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
         batch = self._batch_reader()
-        for block in self._messages(chunks, batch):
+        blocks = read_blocks(chunks, int(self._options.max_size), only_cr=self._only_cr)
+        for block in batch.messages(blocks, self._charsets):
             outer = {name: listed(batch.envelope[name])[-1] for name in HEADERS if name in batch.envelope}
             try:
-                tree = self._read_message(block)
+                tree, lines = self._read_message(block)
             except DecodeError as error:
                 yield BadPart(block.raw, error, block.line)
             else:
-                yield self._part(tree, block.raw, block.line, outer, is_message=True)
+                yield self._part(tree, block.raw, block.line, outer, is_message=True, lines=lines)
 
     def _segment_parts(self, tree: dict[str, Any], name: str) -> Iterator[Part]:
         if MESSAGES in tree or name in HEADERS or len(name) != 3 or not name.isupper():

@@ -30,8 +30,7 @@ _NARROW_BYTES: Final = 262_144
 _SEGMENT_START: Final = re.compile(rb"[^A-Z]{0,24}[A-Z]{3}(?:\||[^\w\s]{4})")
 _CR_LINE_END: Final = re.compile(r"([\r\x1c][\r\n\x1c\x1a\0 \t]*|(?<![\n\x1a])[\n\x1a]++\Z)")
 _LINE_END: Final = re.compile(r"([\r\n\x1c][\r\n\x1c\x1a\0 \t]*|(?<!\x1a)\x1a++\Z)")
-_USUAL_LINE_END: Final = re.compile(r"(\r[\r\0 \t]*)")
-"""The same as both, and faster, for a text without line feeds, 1A and 1C."""
+_UNUSUAL_LINE: Final = re.compile(r"\r(?![A-Z][A-Z0-9]{2}\||\Z)")
 _FIRST_LINE_END: Final = re.compile(rb"[\r\n\x1c][\r\n\x1c\x1a\0 \t]*")
 _FIRST_LINE: Final = re.compile(rb"[^\r\n\x1c]*")
 
@@ -72,7 +71,7 @@ class Block(NamedTuple):
     @property
     def content(self) -> bytes:
         """The bytes from the name of the first segment on."""
-        lead = LEAD.match(self.raw)
+        lead = None if self.raw[:3] == b"MSH" else LEAD.match(self.raw)
         return self.raw[lead.end() if lead else 0 :]
 
     @property
@@ -87,13 +86,15 @@ class Block(NamedTuple):
 
 class Lines(NamedTuple):
     """A decoded block: the `texts` of its segments, their line `ends`, and the bytes before the first segment.
-    `is_windows`: it has letters of Windows under the name of ISO 8859."""
+    `is_windows`: it has letters of Windows under the name of ISO 8859. `snapshot` has the fields that were read from
+    the texts, as bytes, so that no change of a tree reaches them; it is empty when they are not known."""
 
     lead: bytes
     texts: Sequence[str]
     ends: list[str]
     separators: Separators
     is_windows: bool = False
+    snapshot: bytes = b""
 
 
 def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Block]:
@@ -112,6 +113,13 @@ def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False
         searched = max(sure - start, 0)
         if is_last or len(buffer) > max_size + _BOUNDARY_BYTES:
             yield _within(Block(bytes(buffer), line, only_cr), max_size)
+
+
+def blocks_of(body: bytes, *, only_cr: bool = False) -> Iterable[Block]:
+    """The blocks of a whole body."""
+    if _BOUNDARY.search(body) is None:
+        return (Block(body, 1, only_cr),)
+    return read_blocks([body], len(body), only_cr=only_cr)
 
 
 def _extended(buffer: bytes | bytearray, chunk: bytes) -> bytes | bytearray:
@@ -158,11 +166,12 @@ def require_header(block: Block) -> None:
 def header_fields(block: Block) -> tuple[list[str], Separators]:
     """The fields of a header as they are written, one character for each byte; MSH-10 has the index 9. Raises
     DecodeError."""
-    require_header(block)
     text = block.first_line.decode("latin-1")
+    if text[:3] not in HEADERS:
+        require_header(block)
     fields = text.split(text[3]) if text[3:] else [text]
     try:
-        return fields, separators_of(text[3:4], "".join(fields[1:2]), "latin-1")
+        return fields, separators_of(text[3:4], fields[1] if text[3:] else "", "latin-1")
     except ValueError as error:
         raise DecodeError(f"line {block.line}: {error}", line=block.line) from None
 
@@ -179,7 +188,7 @@ def read_lines(block: Block, charsets: Charsets, before: Separators | None = Non
         texts, ends = _split_large(content, separators, block.line, only_cr=block.only_cr)
     else:
         texts, ends = _split_segments(text, separators, block.line, only_cr=block.only_cr)
-    if block.name != "MSH" and len(texts) > 1:
+    if content[:3] != b"MSH" and len(texts) > 1:
         raise DecodeError(f"line {block.line + 1}: {texts[1][:3]} is outside of a message", line=block.line + 1)
     is_windows = encoding.startswith("cp") and encoding != charsets.encoding(names)
     return Lines(block.raw[: len(block.raw) - len(content)], texts, ends, separators, is_windows)
@@ -230,8 +239,11 @@ def _is_utf_8(content: bytes) -> bool:
 
 def _split_segments(text: str, separators: Separators, line: int, *, only_cr: bool) -> tuple[list[str], list[str]]:
     """Where segments end with a carriage return, a line feed that no segment follows is a part of its field."""
-    is_usual = "\n" not in text and "\x1a" not in text and "\x1c" not in text
-    pieces = [*(_USUAL_LINE_END if is_usual else _CR_LINE_END if only_cr else _LINE_END).split(text), ""]
+    has_usual_ends = text[-1:] == "\r" and "\n" not in text and "\x1a" not in text and "\x1c" not in text
+    if has_usual_ends and text.rfind("MSH|") == 0 and _UNUSUAL_LINE.search(text) is None:
+        texts = text.split("\r")[:-1]
+        return texts, ["\r"] * len(texts)
+    pieces = [*(_CR_LINE_END if only_cr else _LINE_END).split(text), ""]
     if only_cr and re.search(f"\n{SEGMENT_NAME.pattern}{re.escape(separators.field)}", pieces[0]):
         raise _fault('ends with a line feed, and the read has newline = "\\r"', [], line)
     segments: list[list[str]] = []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
@@ -30,15 +31,14 @@ class Charsets(Struct, frozen=True):
 
     def encoding(self, names: list[str]) -> str:
         """The encoding for the repetitions of MSH-18. Japanese senders name theirs in a later one."""
-        found = (_encoding_named(name.strip().upper()) for name in names if self.use_msh_18)
-        return next(filter(None, found), self.default)
+        for name in names if self.use_msh_18 else ():
+            if name and (found := _encoding_named(name.strip().upper()[:40])):
+                return found
+        return self.default
 
     def decode(self, raw: bytes, names: list[str], line: int) -> tuple[str, str]:
         """The text of a message and its encoding. Raises DecodeError when the bytes contradict the encoding."""
         encoding = self.encoding(names)
-        advice = "write its encoding in the read step" + (
-            "" if encoding == self.default else ", and use_msh_18 = false"
-        )
         if encoding.startswith("iso8859") and not raw.isascii() and _CONTROL_BYTE.search(raw) and not _is_utf_8(raw):
             encoding = WINDOWS_SUPERSETS.get(encoding, encoding)
             self._refuse_wrong_letters(raw, encoding, line)
@@ -46,10 +46,15 @@ class Charsets(Struct, frozen=True):
             text = raw.decode(encoding)
         except UnicodeError as error:
             line += max(len(raw[: getattr(error, "start", 0) + 1].splitlines()) - 1, 0)
-            raise DecodeError(f"line {line} is not {encoding}; {advice}", code="M213", line=line) from None
+            reason = f"line {line} is not {encoding}; {self._advice(encoding)}"
+            raise DecodeError(reason, code="M213", line=line) from None
         if len(text) == len(raw) and not raw.isascii() and _is_utf_8(raw):
-            raise DecodeError(f"the message is in UTF-8, not in {encoding}; {advice}", code="M213", line=line)
+            reason = f"the message is in UTF-8, not in {encoding}; {self._advice(encoding)}"
+            raise DecodeError(reason, code="M213", line=line)
         return text, encoding
+
+    def _advice(self, encoding: str) -> str:
+        return "write its encoding in the read step" + ("" if encoding == self.default else ", and use_msh_18 = false")
 
     def _refuse_wrong_letters(self, raw: bytes, encoding: str, line: int) -> None:
         try:
@@ -60,9 +65,10 @@ class Charsets(Struct, frozen=True):
             raise DecodeError(f"{error.errors[0].message}{also}", code="M213", line=line) from None
 
 
+@lru_cache(64)
 def _encoding_named(name: str) -> str:
     """ "" for ASCII, which many senders declare whatever they send, and for a name that is not usable."""
-    encoding = _ENCODINGS.get(name) or (name and ContentType.parse(f"text/plain; charset={name:.40}").encoding)
+    encoding = _ENCODINGS.get(name) or (name and ContentType.parse(f"text/plain; charset={name}").encoding)
     return encoding if encoding and encoding != "ascii" and "MSH\r".encode(encoding) == b"MSH\r" else ""
 
 

@@ -6,20 +6,28 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from esb_plugins.formats.hl7.blocks import Lines, read_blocks
+from esb_plugins.formats.hl7.blocks import Lines, blocks_of
 from esb_plugins.formats.hl7.charsets import Charsets
-from esb_plugins.formats.hl7.spelling import Spellings
+from esb_plugins.formats.hl7.spelling import SPELLING, Spellings
 from esb_plugins.formats.hl7.trees import MESSAGES, listed
 from esb_plugins.formats.hl7.writer import original_lines
 from msgspec import Struct
 
 
 class Original:
-    """A tree as it was read. `body` is its ER7, if it had one."""
+    """A tree as it was read. `body` is its ER7, if it had one, and `lines` are those of its only message, if the read
+    has kept them."""
 
     def __init__(
-        self, tree: Any, body: bytes = b"", charsets: Charsets | None = None, *, only_cr: bool = False
+        self,
+        tree: Any,
+        body: bytes = b"",
+        charsets: Charsets | None = None,
+        lines: Lines | None = None,
+        *,
+        only_cr: bool = False,
     ) -> None:
+        self._kept = lines
         self.charsets = charsets
         self._tree = tree
         self._body = body
@@ -27,6 +35,8 @@ class Original:
 
     def annotate(self, tree: Any) -> Any:
         """The changed tree with the spellings of the texts that it has from this one."""
+        if self._kept is not None and self._kept.snapshot and SPELLING.encode() not in self._kept.snapshot:
+            return tree
         return self._spellings.annotate(tree) if any(self._spellings) else tree
 
     @cached_property
@@ -52,8 +62,9 @@ class Original:
         return own._replace(lead=here.lead if at < len(self._messages) else b"", ends=[*own.ends[:-1], here.ends[-1]])
 
     def _read_lines(self) -> list[Lines]:
-        blocks = read_blocks([self._body], len(self._body), only_cr=self._only_cr)
-        return original_lines(blocks, self.charsets or Charsets())
+        if self._kept is not None:
+            return [self._kept]
+        return original_lines(blocks_of(self._body, only_cr=self._only_cr), self.charsets or Charsets())
 
     @cached_property
     def _lines(self) -> list[Lines]:

@@ -23,6 +23,7 @@ from esb_plugins.formats.hl7.trees import (
     FIELD_KEYS,
     HEAD,
     POSITION,
+    REPEATING,
     Segment,
     check_name,
     has_members,
@@ -34,6 +35,7 @@ from esb import EncodeError
 
 MAX_NEW_NAMES: Final = 500
 """Different names of segments without `at` in one group."""
+_USUAL_NAMES: Final = REPEATING | {"MSH", "MSA", "EVN", "PID", "PD1", "PV1", "PV2", "MRG"}
 _MAX_DEPTH: Final = 12
 _MAX_CACHED_SEGMENTS: Final = 500
 _ANCHOR: Final = re.compile(r"([A-Z][A-Z0-9]{2})(?:\[([0-9]{1,9})\])?")
@@ -42,7 +44,7 @@ _ANCHOR: Final = re.compile(r"([A-Z][A-Z0-9]{2})(?:\[([0-9]{1,9})\])?")
 def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> list[Segment]:
     """The segments of a message in their order, without their members. `originals` are the lines that the tree was read
     from. Raises EncodeError."""
-    if not isinstance(tree, Mapping) or not isinstance(tree.get("MSH"), Mapping):
+    if not isinstance(tree, (dict, Mapping)) or not isinstance(tree.get("MSH"), (dict, Mapping)):
         raise EncodeError("an HL7 message is a map of segments, with one MSH", place=place)
     if (segments := _simply_ordered(tree, place)) is not None:
         return segments
@@ -56,10 +58,14 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
 
 def _simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
     """The segments of a tree without groups, when all have positions, or none has and their order is right."""
-    segments = [(check_name(name, place), fields) for name, value in tree.items() for fields in listed(value)]
-    if not all(type(fields) is dict and FIELD_KEYS.issuperset(fields) for _, fields in segments):
-        return None
-    positions = {type(fields[POSITION]) if POSITION in fields else None for _, fields in segments}
+    segments = [(name, fields) for name, value in tree.items() for fields in listed(value)]
+    for name in [name for name, _ in segments if name not in _USUAL_NAMES]:
+        check_name(name, place)
+    positions: set[type | None] = set()
+    for _, fields in segments:
+        if type(fields) is not dict or not FIELD_KEYS.issuperset(fields):
+            return None
+        positions.add(type(fields[POSITION]) if POSITION in fields else None)
     if positions == {int}:
         return sorted(segments, key=lambda segment: -inf if segment[0] == "MSH" else segment[1][POSITION])
     if positions != {None} or len(segments) > _MAX_CACHED_SEGMENTS:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+import msgspec
 from esb_plugins.formats.hl7.blocks import HEADERS, Block, Lines, header_fields, read_lines
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.separators import Separators
@@ -23,6 +24,8 @@ from esb_plugins.formats.hl7.trees import (
 from esb import DecodeError
 
 _MANY_SEGMENTS: Final = 1000
+_MAX_SNAPSHOT_BYTES: Final = 262_144
+"""A larger message is not held a second time: the writer reads its fields again."""
 _MAX_SHARED_TEXTS: Final = 10_000
 _PREDECESSORS: Final = {
     "FHS": ("",),
@@ -36,9 +39,17 @@ _PREDECESSORS: Final = {
 
 def read_message(
     block: Block, charsets: Charsets, build: TreeBuilder = message_tree, *, exact: bool = False
-) -> dict[str, Any]:
-    """The tree of one message. Raises DecodeError."""
-    return build(read_segments(read_lines(block, charsets), exact=exact))
+) -> tuple[dict[str, Any], Lines | None]:
+    """The tree of one message, and its lines with their snapshot, unless it is large. Raises DecodeError."""
+    lines = read_lines(block, charsets)
+    if len(block.raw) > _MAX_SNAPSHOT_BYTES:
+        return build(read_segments(lines, exact=exact)), None
+    segments = list(read_segments(lines, exact=exact))
+    try:
+        snapshot = msgspec.msgpack.encode([fields for _, fields in segments])
+    except UnicodeEncodeError:  # a charset such as UTF-7 can give half of a surrogate pair
+        snapshot = b""
+    return build(segments), Lines(lines.lead, lines.texts, lines.ends, lines.separators, lines.is_windows, snapshot)
 
 
 def read_segments(lines: Lines, *, exact: bool = False) -> Iterator[Segment]:
@@ -126,7 +137,7 @@ class BatchReader:
 
     def finish(self) -> None:
         """Raises DecodeError when the last of several batches has no end."""
-        if 0 < len(listed(self.envelope.get("BTS"))) < self._batches:
+        if self.envelope and 0 < len(listed(self.envelope.get("BTS"))) < self._batches:
             raise DecodeError("the last batch has no BTS; the file seems to be cut off")
 
     def tree(self, messages: list[dict[str, Any]], *, many: bool) -> dict[str, Any]:

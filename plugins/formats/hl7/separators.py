@@ -19,7 +19,8 @@ STANDARD_MARKS: Final = "^~\\&"
 MAX_NUMBER: Final = 9999
 """The highest number of a field or a component, unless there are as many of them as in a waveform."""
 _NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
-_USUAL_NUMBERS: Final = {str(number): number for number in range(1, 100)}
+_KEYS: Final = tuple(map(str, range(100)))
+_USUAL_NUMBERS: Final = {key: number for number, key in enumerate(_KEYS) if number}
 _PIECE_CHARS: Final = 65_536
 _CONTROLS: Final = "".join(chr(code) for code in range(32) if code != 9)
 FORMATTED: Final = "formatted"
@@ -61,6 +62,8 @@ class Separators:
         self.component, self.repetition, self.escape, self.subcomponent, truncation = (
             distinct[at : at + 1] for at in range(5)
         )
+        self._marks_of_values = tuple(distinct[at : at + 1] or field for at in range(4))
+        """A mark that the message lacks is replaced by one that no field has."""
         letters = dict(zip("FSRETP", field + distinct, strict=False))
         self._meanings = {**letters, ".br": "\n"}
         self._names = {letter: f"X{ord(letter):02X}" for letter in _CONTROLS}
@@ -82,11 +85,36 @@ class Separators:
         if self._special.search(text) is None:
             return text
         if self._beyond_components.search(text) is None:
-            return simplest({str(number): item for number, item in enumerate(text.split(self.component), 1) if item})
+            return self._read_components(text)
         values = [self._read_parts(item, self.component, self.subcomponent) for item in text.split(self.repetition)]
         while len(values) > 1 and not values[-1]:
             values.pop()
         return values if len(values) > 1 else values[0]
+
+    def read_fields(self, texts: list[str], first: int) -> dict[str, Any]:
+        """The values of the fields that are not empty, by their numbers, which begin with `first`."""
+        fields, keys = {}, _keys_up_to(first + len(texts))
+        component, repetition, escape, subcomponent = self._marks_of_values
+        for number, text in enumerate(texts, first):
+            if not text:
+                continue
+            if repetition in text or escape in text or subcomponent in text:
+                text = self.read(text)
+            elif component in text:
+                text = self._read_components(text)
+            if text:
+                fields[keys[number]] = text
+        return fields
+
+    def _read_components(self, text: str) -> Any:
+        """The value of a field that has no other marks than those of components."""
+        texts = text.split(self.component)
+        parts, keys, number = {}, _KEYS if len(texts) < len(_KEYS) else _keys_up_to(len(texts)), 0
+        for part in texts:
+            number += 1  # noqa: SIM113 (`enumerate` costs a fifth of the time)
+            if part:
+                parts[keys[number]] = part
+        return parts if len(parts) > 1 else simplest(parts)
 
     def _read_parts(self, text: str, mark: str, inner: str = "") -> Any:
         parts = {}
@@ -171,22 +199,23 @@ class Separators:
 
     def write(self, value: Any, place: str) -> str:
         """The text of a field. Raises EncodeError."""
-        items = value if isinstance(value, list) else [value]
         marks = self.component + self.subcomponent
-        return self.repetition.join(self._write_parts(item, marks, place) for item in items)
+        if not isinstance(value, list):
+            return self._write_parts(value, marks, place)
+        return self.repetition.join([self._write_parts(item, marks, place) for item in value])
 
     def _write_parts(self, value: Any, marks: str, place: str) -> str:
+        if value is None or (type(value) is str and self._reserved.search(value) is None):
+            return value or ""
         if type(value) is SpelledText and (written := self._write_spelled(value)) is not None:
             return written
         if self.escape and (pieces := formatted_pieces(value)):
             texts = [piece if at % 2 else self._write_parts(piece, "", place) for at, piece in enumerate(pieces)]
             if not any(map(self._reserved.search, texts[1::2])):
                 return self.escape.join(texts)
-        if isinstance(value, Mapping) and marks:
-            parts = in_order(value, place)
-            return marks[0].join(
-                self._write_parts(part, marks[1:], f"{place}.{at}") for at, part in enumerate(parts, 1)
-            )
+        if isinstance(value, (dict, Mapping)) and marks:
+            parts = enumerate(in_order(value, place), 1)
+            return marks[0].join([self._write_parts(part, marks[1:], f"{place}.{at}") for at, part in parts])
         text = text_of(value, place)
         if not self.escape and self._reserved.search(text):
             raise EncodeError("the text has a separator, and MSH-2 has no escape character", code="M225", place=place)
@@ -227,6 +256,11 @@ def separators_of(field: str = "|", marks: str = STANDARD_MARKS, encoding: str =
     return Separators(field, marks, encoding)
 
 
+def _keys_up_to(number: int) -> tuple[str, ...]:
+    """The numbers from 0 on, as texts."""
+    return _KEYS if number < len(_KEYS) else tuple(map(str, range(number + 1)))
+
+
 def _are_marks(text: str) -> bool:
     return all("!" <= letter <= "~" and not letter.isalnum() for letter in text)
 
@@ -247,7 +281,7 @@ def in_order(parts: Mapping[Any, Any], place: str) -> list[Any]:
             message = f'"{key!s:.40}" is not the number of a field or a component (1 to {limit})'
             raise EncodeError(message, code="M224", place=place)
         numbered[number or int(key)] = value
-    return [numbered.get(number) for number in range(1, max(numbered, default=0) + 1)]
+    return list(map(numbered.get, range(1, max(numbered) + 1))) if numbered else []
 
 
 def text_of(value: Any, place: str) -> str:

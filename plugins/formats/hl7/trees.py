@@ -33,15 +33,10 @@ TreeBuilder = Callable[[Iterable[Segment]], dict[str, Any]]
 
 def read_segment(written: list[str], separators: Separators) -> Segment:
     """The name of a segment, and its fields that are not empty. `written` is its text, split at each field."""
-    name, *texts = written
-    fields: dict[str, Any] = {}
-    first = 1
+    name = written[0]
     if name in HEADERS:
-        fields, first = {"1": separators.field, "2": texts.pop(0)}, 3
-    for number, item in enumerate(texts, first):
-        if item and (value := separators.read(item)):
-            fields[str(number)] = value
-    return name, fields
+        return name, {"1": separators.field, "2": written[1], **separators.read_fields(written[2:], 3)}
+    return name, separators.read_fields(written[1:], 1)
 
 
 def message_tree(segments: Iterable[Segment]) -> dict[str, Any]:

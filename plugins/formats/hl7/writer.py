@@ -1,4 +1,8 @@
-"""Writes ER7. A field that has its old value is written with its old text, and a segment with its old line end."""
+"""Writes ER7. A field that has its old value is written with its old text, and a segment with its old line end.
+
+Where the read has left a snapshot, only the fields that differ from it are looked at. Values are compared, never their
+identities: a tree may have been copied, or changed in place.
+"""
 
 from __future__ import annotations
 
@@ -6,18 +10,21 @@ import codecs
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
 from io import BytesIO
-from typing import Any
+from typing import Any, Final
 
+import msgspec
 from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, read_lines
 from esb_plugins.formats.hl7.charsets import WINDOWS_SUPERSETS, Charsets
 from esb_plugins.formats.hl7.placing import ordered_segments
 from esb_plugins.formats.hl7.separators import STANDARD_MARKS, Separators, in_order, separators_of
 from esb_plugins.formats.hl7.spelling import SPELLING, is_windows, spelled_fields
-from esb_plugins.formats.hl7.trees import POSITION, Segment, listed, ordered_blocks
+from esb_plugins.formats.hl7.trees import FIELD_KEYS, POSITION, Segment, listed, ordered_blocks
 
 from esb import EncodeError
+
+_MAX_SEARCHES: Final = 4
+"""For more changed fields an index of the whole message is cheaper than a search for each."""
 
 
 class Writer:
@@ -26,7 +33,7 @@ class Writer:
     def __init__(self, charsets: Charsets, newline: str | None = None, originals: Iterable[Lines] = ()) -> None:
         self._charsets = charsets
         self._newline = newline
-        self._separators = separators_of(encoding=charsets.default)
+        self._separators: Separators | None = None
         self._envelope: Separators | None = None
         self._originals: dict[str, deque[Lines]] = defaultdict(deque)
         for lines in originals:
@@ -35,7 +42,7 @@ class Writer:
     def write(self, tree: Any) -> bytes:
         """The bytes of a message or a batch. Raises EncodeError."""
         blocks = [self._write_block(*block) for block in ordered_blocks(tree)]
-        return b"".join([*(_ended(block) for block in blocks[:-1]), *blocks[-1:]])
+        return b"".join([*map(_ended, blocks[:-1]), *blocks[-1:]])
 
     def _write_block(self, name: str, value: Any, place: str) -> bytes:
         texts = self._originals[name][0].texts if self._originals[name] else ()
@@ -43,28 +50,38 @@ class Writer:
         separators = self._choose_separators(name, segments[0][1], place)
         old = self._originals[name].popleft() if self._originals[name] else Lines(b"", [], ["\r"], separators)
         pieces = self._pieces(segments, old, separators, place)
-        return _encode(b"" if self._newline else old.lead, pieces, separators.encoding, place)
+        lead = b"" if self._newline else old.lead
+        return _encode(lead, pieces, separators.encoding, place, is_small=bool(old.snapshot))
 
     def _pieces(self, segments: list[Segment], old: Lines, separators: Separators, place: str) -> Iterator[str]:
         """Yields each segment and its line end."""
         is_alike = (old.separators.field, old.separators.marks) == (separators.field, separators.marks)
-        usual = self._newline or next(iter(re.findall(r"\r\n?|\n", old.ends[0])), "\r")
-        end, copies = "", _CopiedFields(old.texts if is_alike else [], separators)
+        is_known = old.snapshot and is_alike and old.separators.encoding == separators.encoding
+        texts, snapshot = old.texts if is_alike else [], msgspec.msgpack.decode(old.snapshot) if is_known else []
+        usual = self._newline or _first_line_end(old.ends[0])
+        ends, count = old.ends[: len(old.texts) - 1] if self._newline is None else [], len(texts)
+        end, copies = "", _CopiedFields(texts, separators)
         for segment, fields in segments:
             at = fields.get(POSITION, 0) - 1
-            before = old.texts[at] if is_alike and 0 <= at < len(old.texts) else ""
+            before, read = texts[at] if 0 <= at < count else "", None
             if self._newline is not None and "\n" in before:
                 before = before.replace("\n", separators.write("\n", place))
-            where = f"{place}.{segment}" if segments[0][0] == "MSH" else place
+            elif is_known and before[:3] == segment:
+                read = snapshot[at]
+                read[POSITION] = at + 1
             yield end
-            yield write_segment(segment, fields, separators, where, before, copies)
-            end = old.ends[at] if self._newline is None and 0 <= at < len(old.texts) - 1 else usual
+            if fields == read:
+                yield before
+            else:
+                where = f"{place}.{segment}" if segments[0][0] == "MSH" else place
+                yield write_segment(segment, fields, separators, where, before, copies, read)
+            end = ends[at] if 0 <= at < len(ends) else usual
         yield self._newline or old.ends[-1]
 
     def _choose_separators(self, name: str, header: Mapping[str, Any], place: str) -> Separators:
         if name in TRAILERS:
-            return self._envelope or self._separators
-        encoding = self._charsets.encoding([str(item) for item in listed(header.get("18"))])
+            return self._envelope or self._separators or separators_of(encoding=self._charsets.default)
+        encoding = self._charsets.encoding(list(map(str, listed(header.get("18")))))
         encoding = WINDOWS_SUPERSETS.get(encoding, encoding) if is_windows(header) else encoding
         try:
             found = separators_of(str(header.get("1") or "|"), str(header.get("2") or STANDARD_MARKS), encoding)
@@ -72,6 +89,11 @@ class Writer:
             raise EncodeError(str(error), place=place) from None
         self._separators, self._envelope = found, self._envelope if name == "MSH" else found
         return found
+
+
+def _first_line_end(end: str) -> str:
+    found = None if end == "\r" else re.search(r"\r\n?|\n", end)
+    return found[0] if found else "\r"
 
 
 def original_lines(blocks: Iterable[Block], charsets: Charsets) -> list[Lines]:
@@ -90,15 +112,22 @@ class _CopiedFields:
     def __init__(self, lines: Sequence[str], separators: Separators) -> None:
         self._lines = lines
         self._separators = separators
-
-    @cached_property
-    def _by_text(self) -> dict[str, str]:
-        marks = self._separators
-        fields = (field for line in self._lines if marks.has_empty_end(line) for field in line.split(marks.field))
-        return {marks.without_ends(field): field for field in fields if marks.has_empty_end(field)}
+        self._searches = 0
+        self._by_text: dict[str, str] | None = None
 
     def spell(self, text: str) -> str:
+        self._searches += 1
+        if self._searches <= _MAX_SEARCHES:
+            longest = max(self._separators.texts_in(text), key=len, default="")
+            return self._index(line for line in self._lines if longest in line).get(text, text)
+        if self._by_text is None:
+            self._by_text = self._index(self._lines)
         return self._by_text.get(text, text)
+
+    def _index(self, lines: Iterable[str]) -> dict[str, str]:
+        marks = self._separators
+        fields = (field for line in lines if marks.has_empty_end(line) for field in line.split(marks.field))
+        return {marks.without_ends(field): field for field in fields if marks.has_empty_end(field)}
 
 
 def write_segment(
@@ -108,41 +137,59 @@ def write_segment(
     place: str,
     before: str = "",
     copies: _CopiedFields | None = None,
+    read: Mapping[str, Any] | None = None,
 ) -> str:
-    """The text of a segment. `before` is the text that it was read from. Raises EncodeError."""
+    """The text of a segment. `before` is the text that it was read from, and `read` are the fields of that text, if
+    they are known. Raises EncodeError."""
     fields, outlines = spelled_fields(fields) if SPELLING in fields else (fields, {})
-    values = in_order({key: value for key, value in fields.items() if key != POSITION}, place)
-    olds = before.split(separators.field)[1:] if before[:3] == name else []
-    texts, first = [name], 1
-    if name in HEADERS:
-        texts, values, olds, first = [name, separators.marks], values[2:], olds[1:], 3
-    for at in range(max(len(values), len(olds))):
-        value = values[at] if at < len(values) else ""
-        old = olds[at] if at < len(olds) else ""
+    texts = before.split(separators.field) if before[:3] == name else [name]
+    shift = name in HEADERS  # the separator behind its name is its first field
+    if shift:
+        texts[1:2] = [separators.marks]
+    for number, value in _fields_to_write(fields, None if outlines else read, len(texts) - 1 + shift, place):
+        if shift and number < 3:
+            continue
+        at = number - shift
+        texts += [""] * (at + 1 - len(texts))
+        old = texts[at]
         if value is None and not old and not outlines:
-            texts.append("")
             continue
-        if name == "MSH" and at + first == 9 and type(value) is str and separators.read(old) != value:
+        old_value = separators.read(old) if read is None else read.get(str(number), "")
+        if number == 9 and name == "MSH" and type(value) is str and old_value != value:
             value = separators_of().read(value)  # the codes of a message type never hold a separator
-        if separators.read(old) == ("" if value is None else value) and (old or not outlines):
-            texts.append(old)
+        if old_value == ("" if value is None else value) and (old or not outlines):
             continue
-        text = separators.write(value, f"{place}.{at + first}")
-        if at + first in outlines:
-            text = separators.with_ends(text, outlines[at + first])
+        text = separators.write(value, f"{place}.{number}")
+        if number in outlines:
+            text = separators.with_ends(text, outlines[number])
         elif separators.has_empty_end(old) and separators.texts_in(old) & separators.texts_in(text):
             text = separators.with_ends(text, separators.outline(old))  # only a part of the field has changed
         elif copies is not None and isinstance(value, (dict, list)):
             text = copies.spell(text)
-        texts.append(text)
+        texts[at] = text
     line = separators.field.join(texts)
     return before if line == before else line  # frees the copy, which may hold a whole document
 
 
-def _encode(lead: bytes, pieces: Iterable[str], encoding: str, place: str) -> bytes:
-    written = BytesIO()
-    written.write(lead)
+def _fields_to_write(
+    fields: Mapping[str, Any], read: Mapping[str, Any] | None, count: int, place: str
+) -> Iterable[tuple[int, Any]]:
+    """The numbers and values of the fields that differ from those that were `read`; without them, of all fields up to
+    `count` at least. A missing field is None. Raises EncodeError."""
+    if read is not None and FIELD_KEYS.issuperset(fields):
+        keys = [key for key, value in fields.items() if key not in read or read[key] != value]
+        keys += read.keys() - fields.keys()
+        return sorted([(int(key), fields.get(key)) for key in keys if key not in (POSITION, SPELLING)])
+    values = in_order({key: value for key, value in fields.items() if key != POSITION}, place)
+    return enumerate(values + [None] * (count - len(values)), 1)
+
+
+def _encode(lead: bytes, pieces: Iterable[str], encoding: str, place: str, *, is_small: bool) -> bytes:
     try:
+        if is_small:
+            return lead + "".join(pieces).encode(encoding)
+        written = BytesIO()
+        written.write(lead)
         written.writelines(codecs.iterencode(pieces, encoding))
         return written.getvalue()
     except UnicodeEncodeError as error:
