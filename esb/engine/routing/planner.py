@@ -29,11 +29,13 @@ from esb.engine.routing.recipient_list import RecipientList
 from esb.engine.routing.route_reads import CASES
 from esb.engine.routing.row_use import note_missed
 from esb.engine.routing.step_runner import (
+    NO_PLACE,
     OUTCOME_STATES,
     PLUGIN_ERRORS,
     AnsweredStep,
     DecisionEncoder,
     DecisionLog,
+    PartPlace,
     PlanContext,
     PlanEnded,
     PlanListener,
@@ -217,23 +219,16 @@ class Planner:
         """Plans one part of a split message, from the step after the split."""
         split_at, position = self.route.split_index, decisions.part
         assert split_at is not None and position is not None
-        if self._has_part_keys:
-            new = self._plan_with_part_keys(message, body, split_at, decisions, listener)
-        else:
-            new = self.plan_after(message, body, "part", split_at, decisions, listener)
-        return replace(new, parent=uid, part=position[0], last=last)
-
-    def _plan_with_part_keys(
-        self, message: Message, body: NewBody, split_at: int, decisions: DecisionLog, listener: PlanListener | None
-    ) -> NewMessage:
+        place = uid, position[0], last
+        if not self._has_part_keys:
+            return self.plan_after(message, body, "part", split_at, decisions, listener, place)
         keys: dict[str, Any] = {}
         try:
             self._add_part_keys(message, keys)
         except MessageError as error:
-            return self.end_with_error(
-                message, body, "part", decisions, self._steps.bad_data_error(error, None), **keys
-            )
-        return replace(self.plan_after(message, body, "part", split_at, decisions, listener), **keys)
+            ending = self._steps.bad_data_error(error, None)
+            return self.end_with_error(message, body, "part", decisions, ending, place, **keys)
+        return replace(self.plan_after(message, body, "part", split_at, decisions, listener, place), **keys)
 
     def _add_part_keys(self, message: Message, fields: dict[str, Any]) -> None:
         """Adds the keys of a part to its `fields`, as far as they can be computed. Raises MessageError."""
@@ -248,11 +243,12 @@ class Planner:
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
-        listener: PlanListener | None = None,
+        listener: PlanListener | None = None, place: PartPlace = NO_PLACE,
     ) -> NewMessage:  # fmt: skip
         """Plans from the staged step at index `after` to the next one, or to the deliveries. A rejected message is
         quarantined, since it was accepted already."""
-        context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)
+        listener = listener or self.listener
+        context = PlanContext(decisions, message.raw, message.headers, listener, after + 1, False, place)
         steps, stop = self._sections.get(after) or self.route.section_after(after)
         try:
             rest = self._steps.run(steps, (message,), context)
@@ -269,11 +265,11 @@ class Planner:
     ) -> NewMessage:
         """A part that cannot be read. It is quarantined alone, and the other parts continue."""
         assert decisions.part is not None
-        fields: dict[str, Any] = {"parent": uid, "part": decisions.part[0], "last": last}
+        fields: dict[str, Any] = {}
         if type(message.body) is not bytes:
             with suppress(MessageError):
                 self._add_part_keys(message, fields)
-        return self.end_with_error(message, body, "part", decisions, error, **fields)
+        return self.end_with_error(message, body, "part", decisions, error, (uid, decisions.part[0], last), **fields)
 
     def end_with_error(
         self,
@@ -282,11 +278,12 @@ class Planner:
         made: MessageOrigin,
         decisions: DecisionLog,
         error: Exception,
+        place: PartPlace = NO_PLACE,
         **fields: Any,
     ) -> NewMessage:
         """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `fields` are
-        the position and the keys of a part."""
-        context = PlanContext(decisions, message.raw, message.headers)
+        the keys of a part."""
+        context = PlanContext(decisions, message.raw, message.headers, place=place)
         errors = error.errors if isinstance(error, MessageError) else ()
         ending = error if isinstance(error, PlanEnded) else PlanEnded("quarantined", describe(error), errors)
         return replace(self._record_end(message, body, made, ending, context), **fields)
@@ -566,6 +563,7 @@ class Planner:
         made_messages = context.handed_over
         if context.copies:
             made_messages = [*made_messages, *self._recipients.make_copies(context)]
+        parent, part, last = context.place
         # Python passes more than 15 keywords in a dict, which takes three times as long.
         new = NewMessage(
             uid=message.uid,
@@ -577,13 +575,15 @@ class Planner:
             source=message.source,
             caller=message.caller,
             state=state,
-            reason=reason,
-            cause=cause,
+            parent=parent,
+            part=part,
+            last=last,
             trace=self._encoder.encode(context, state),
             config_hash=self.route.config_hash,
             deliveries=context.deliveries,
-            made_messages=made_messages,
         )
+        if reason or cause or made_messages:
+            new = replace(new, reason=reason, cause=cause, made_messages=made_messages)
         lifetime_s = self.spec.expires
         if lifetime_s is None and context.reply is None and not self._must_store:
             return new

@@ -173,7 +173,7 @@ class RecipientList:
     ) -> None:
         """Adds the delivery of a message that has passed the steps of its target. Raises PlanEnded or Invalid."""
         headers = context.headers
-        is_probe = PROBE_HEADER in headers
+        is_probe = PROBE_HEADER in headers.keys()  # noqa: SIM118 - skips the search in any case of letters
         receiver = probe_target(target, headers, self._stand_in) if is_probe else target
         body, media = self.encode_body(message, context)
         has_values = receiver.placeholders or receiver.order_by is not None

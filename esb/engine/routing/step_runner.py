@@ -191,6 +191,11 @@ class PlanListener:
         """A delivery was planned."""
 
 
+PartPlace = tuple[str | None, int | None, bool]
+"""The id of the split message, the index of the part, and whether it is the last one."""
+NO_PLACE: PartPlace = (None, None, False)
+
+
 class RecipientFailure(Struct, frozen=True):
     """The reason why one of several recipients gets nothing, and the step that failed."""
 
@@ -211,6 +216,7 @@ class PlanContext(Struct):
     """The step where planning began; later than 0 for a message that continues after a staged step."""
     can_reject: bool = False
     """The sender waits and gets an error; otherwise a rejected message is quarantined."""
+    place: PartPlace = NO_PLACE
     deliveries: list[NewDelivery] = []
     handed_over: list[NewMessage] = []
     """Messages made for other routes and topics."""

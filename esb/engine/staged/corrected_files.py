@@ -63,8 +63,10 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     if not await store.read(faulty_files.has_files, origin):
         return Correction()
     own = await store.read(faulty_files.read_file, row.uid) if row.parts_done else None
-    if own is not None and row.size != row.source["size"] and _has_moved(own, bytes(reader.digests)):
-        raise MessageError(MOVED_PARTS, code="M283")
+    if own is not None and row.size != row.source["size"]:
+        made = await thread.run(reader.read_rows, row.parts_done)
+        if _has_moved(own, made.digests):
+            raise MessageError(MOVED_PARTS, code="M283")
     head, sample = await thread.run(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_rows(SAMPLE_ROWS)))
     now = store.clock.now()
     returned = await store.read(faulty_files.find_by_reason, origin, head, now)
@@ -140,8 +142,8 @@ def _describe_doubt(file: FaultyFile) -> str:
     )
 
 
-def _has_moved(file: FaultyFile, digests: bytes) -> bool:
-    pairs = zip(split_digests(file.digests), split_digests(digests), strict=False)
+def _has_moved(file: FaultyFile, digests: Sequence[bytes]) -> bool:
+    pairs = zip(split_digests(file.digests), digests, strict=False)
     return any(old != new and part not in file.bad for part, (old, new) in enumerate(pairs, 1))
 
 

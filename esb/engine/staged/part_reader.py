@@ -99,7 +99,7 @@ def _findings(part: NewMessage) -> list[str]:
 
 class PartReader:
     """Reads and plans the parts of one message, a chunk at a time. Its methods run in one thread, under the watchdog.
-    With `has_digests`, `digests` has a digest for each part so far, by which a corrected file is recognised."""
+    With `has_digests` a corrected copy of the file is recognised by the digests of its parts (`read_rows`)."""
 
     def __init__(
         self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog, listener: PlanListener | None = None
@@ -124,9 +124,10 @@ class PartReader:
         self._raw_json = False
         self._shares_origin = False
         self._pattern = self._message  # the values that all parts share
+        self._whole_source = self._message.source
+        self._about: Mapping[str, Any] = {}
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
-        self.digests = bytearray()
 
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
@@ -155,7 +156,7 @@ class PartReader:
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
-        trial.has_digests, trial._streams = False, self._streams
+        trial._streams = self._streams
         self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, trial._start, 0)
         parts, is_finished = BadParts(), False
         while not is_finished:
@@ -191,18 +192,16 @@ class PartReader:
     def _start(self, skip: int) -> None:
         self._parts = with_last(iter(self._source()))
         self._message = whole = self._message.with_(source=source_with_variables(self._message))
+        self._whole_source = whole.source
         codec = self._json if self._raw_json and whole.codec is None else whole.codec
         self._pattern = replace(
             whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
         )
         for _ in range(skip):
             self._watchdog.renew_limit(self._row.size)  # a packed body has more parts than its size allows time for
-            found = next(self._parts, None)
-            if found is None:
+            if next(self._parts, None) is None:
                 raise MessageError(MOVED_PARTS, code="M283")
             self._index += 1
-            if self.has_digests:
-                self.digests += self._digest(found[0])
 
     def _digest(self, part: Part | BadPart) -> bytes:
         values = (part.tree, b"") if type(part) is Part and not self._split.carry else self._values(part, 1)
@@ -365,8 +364,6 @@ class PartReader:
         renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
         for part, last in self._parts:
             self._index += 1
-            if self.has_digests:
-                self.digests += self._digest(part)
             parts.append(self._to_message(part, last))
             size += len(part.raw)
             if len(parts) >= max_parts or size >= MAX_CHUNK_BYTES:
@@ -387,28 +384,32 @@ class PartReader:
                 made.append(planner.plan_bad_part(message, body, uid, decisions, last, error))
 
     def _to_message(self, part: Part | BadPart, last: bool) -> PartMessage:
-        index, pattern = self._index, self._pattern
+        index, pattern, raw = self._index, self._pattern, part.raw
         uid = self._uids.uid(index)
-        body = NewBody(data=part.raw, size=len(part.raw), media=pattern.media_type)
-        decisions = DecisionLog(part=(index, None if isinstance(part, BadPart) else part.count, last, part.line))
+        body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
+        decisions = DecisionLog(part=(index, part.count if isinstance(part, Part) else None, last, part.line))
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
-        if isinstance(part, BadPart):
+        if not isinstance(part, Part):
             return self._bad_message(part, uid), body, decisions, last, part.error
+        if part.about is not self._about and (part.about or self._about):
+            pattern = self._renew_pattern(part.about)
         if self._split.carry:
             try:
                 carried, decisions.carry = self._carried_values(part)
             except MessageError as error:
                 return self._bad_message(part, uid), body, decisions, last, error
             pattern = replace(pattern, parent=carried)
-        if part.about:
-            pattern = replace(pattern, source={**pattern.source, **part.about})
         variables = part_variables(decisions)
         origin = pattern.origin if self._shares_origin else part
-        message = replace(
-            pattern, uid=uid, body=part.tree, raw=part.raw, part=variables, memory=part.memory, origin=origin
-        )
+        message = replace(pattern, uid=uid, body=part.tree, raw=raw, part=variables, memory=part.memory, origin=origin)
         return message, body, decisions, last, None
+
+    def _renew_pattern(self, about: Mapping[str, Any]) -> Message:
+        """Parts with the same `about` share their `source`, so that the store encodes it once."""
+        self._about = about
+        self._pattern = replace(self._pattern, source={**self._whole_source, **about})
+        return self._pattern
 
     def _bad_message(self, part: Part | BadPart, uid: str) -> Message:
         fields = part.raw if part.tree is None else part.tree

@@ -358,9 +358,9 @@ class Splitter:
         if error is None and not last.next_index:
             extra = about_message(row, "split.empty")
             log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
-        file = _describe_file(planner, row, reader, correction, last.next_index)
+        file = _describe_file(planner, row, correction) if reader.has_digests else None
         if file is not None and (error is not None or await self._has_bad_parts(last)):
-            file = await thread.run(_with_likenesses, file, reader)
+            file = await thread.run(_with_rows, file, reader, last.next_index)
         await self._commit_end(planner, _end_split(replace(last, file=file), error))
 
     async def _commit_chunks(
@@ -477,15 +477,9 @@ def _end_split(last: Progress, error: MessageError | None) -> Progress:
     return replace(last, state="quarantined", reason=f"{counted(last.next_index, 'part')} made{place}: {error}")
 
 
-def _describe_file(
-    planner: Planner, row: OpenMessage, reader: PartReader, correction: Correction, done: int
-) -> SplitFile | None:
-    """The file up to its last stored part. After an error the reader may have read more."""
-    if not reader.has_digests:
-        return None
+def _describe_file(planner: Planner, row: OpenMessage, correction: Correction) -> SplitFile:
     return SplitFile(
         name=file_name(row.source),
-        digests=bytes(reader.digests[: done * faulty_files.DIGEST_BYTES]),
         lifetime_s=float(planner.spec.once_for),
         corrects=correction.corrects,
         replaced=correction.replaced,
@@ -493,11 +487,12 @@ def _describe_file(
     )
 
 
-def _with_likenesses(file: SplitFile, reader: PartReader) -> SplitFile:
-    """Reads a faulty file again, so that files without a fault do not pay for the likenesses of their rows."""
-    rows = reader.read_rows(len(file.digests) // faulty_files.DIGEST_BYTES)
-    likenesses = b"".join(rows.likenesses)
-    return replace(file, likenesses=likenesses, cells=rows.cells) if len(likenesses) == len(file.digests) else file
+def _with_rows(file: SplitFile, reader: PartReader, done: int) -> SplitFile:
+    """Reads a faulty file again up to its last stored part, so that files without a fault do not pay for digests. Rows
+    that cannot be read this time get a digest that no row has."""
+    rows = reader.read_rows(done)
+    file = replace(file, digests=b"".join(rows.digests).ljust(done * faulty_files.DIGEST_BYTES, b"\0"))
+    return replace(file, likenesses=b"".join(rows.likenesses), cells=rows.cells) if len(rows.digests) == done else file
 
 
 def after_split(planner: Planner, progress: Progress) -> Progress:

@@ -95,3 +95,14 @@ async def test_a_file_that_breaks_off_again_after_an_edit_is_remembered_to_its_n
         assert sent(bus) == [1, 2]
         await drop(bus, "id,n\n1,1\n2,1\n3,1\n")
         assert sent(bus) == [1, 2, 3]
+
+
+async def test_a_faulty_file_whose_second_reading_breaks_off_parks_the_rows_of_its_correction() -> None:
+    read_rows = PartReader.read_rows
+    async with open_harness(CONFIG) as bus:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(PartReader, "read_rows", lambda reader, limit: read_rows(reader, limit - 2))
+            await drop(bus, "id,n\n1,1\n2,1\n3,1\n4,1\n5\n")
+        await drop(bus, "id,n\n1,1\n2,1\n3,1\n4,1\n5,1\n")
+        assert sent(bus) == [1, 2, 3, 4]
+        assert len(await held_items.found(bus.bus.store, "parked")) == 5

@@ -54,17 +54,17 @@ def stages_of(messages: Iterable[NewMessage]) -> set[str]:
 
 
 class SplitFile(Struct, frozen=True, kw_only=True):
-    """A file whose split has ended. `digests` has one short digest for each part. `corrects` is the uid of an earlier
-    file that it repeats as a whole; `replaced` are the rows of the quarantined messages that it corrects. `resembles`
-    is the uid of an earlier file because of which all its rows are parked. A faulty file has `likenesses` and `cells`,
+    """A file whose split has ended. `corrects` is the uid of an earlier file that it repeats as a whole; `replaced` are
+    the rows of the quarantined messages that it corrects. `resembles` is the uid of an earlier file because of which
+    all its rows are parked. Only a faulty file has `digests`, a short one for each part, and `likenesses` and `cells`,
     by which its rows are recognised in another format."""
 
     name: str
-    digests: bytes
     lifetime_s: float
     corrects: str = ""
     replaced: Sequence[int] = ()
     resembles: str = ""
+    digests: bytes = b""
     likenesses: bytes = b""
     cells: Sequence[list[tuple[bytes, bytes]]] = ()
 
