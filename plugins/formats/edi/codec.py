@@ -12,14 +12,15 @@ from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+import msgspec
 from esb_plugins.formats.edi.control_numbers import remove_numbers
-from esb_plugins.formats.edi.options import EdifactOptions, ReadOptions, X12Options
+from esb_plugins.formats.edi.options import EdifactOptions, X12Options
 from esb_plugins.formats.edi.paths import make_reference
 from esb_plugins.formats.edi.reader import Unit, read_units
 from esb_plugins.formats.edi.scanner import Style
 from esb_plugins.formats.edi.spelling import read_spelling, respell
 from esb_plugins.formats.edi.standards import STANDARDS, UNCOUNTED
-from esb_plugins.formats.edi.writer import Line, envelope_writer, write_lines, write_tree
+from esb_plugins.formats.edi.writer import Line, TreeWriter, envelope_writer, join_lines, write_tree
 from msgspec.structs import replace
 
 from esb import BadPart, Decoded, DecodeError, EncodeError, Envelope, Part
@@ -29,12 +30,30 @@ _OF_ONE_SENDING = ("reference", "date", "time")
 
 
 class Original(NamedTuple):
-    """A body as it was read."""
+    """A body as it was read. `fingerprint` is that of the tree at that time."""
 
     tree: Any
     raw: bytes
     style: Style
-    options: ReadOptions
+    options: EdifactOptions | X12Options
+    fingerprint: int | None
+    is_part: bool
+
+    def intact(self) -> Original:
+        """This original, or that of another read if a plugin has changed the tree in place."""
+        if self.fingerprint is not None and _fingerprint(self.tree) == self.fingerprint:
+            return self
+        codec = EdiCodec(self.options)
+        original: Original = (codec.decode_part if self.is_part else codec.decode)(self.raw).memory
+        return original
+
+
+def _fingerprint(tree: Any) -> int | None:
+    """None for a tree with a value that cannot be encoded."""
+    try:
+        return hash(msgspec.msgpack.encode(tree))
+    except (TypeError, ValueError, OverflowError, RecursionError):
+        return None
 
 
 class EdiCodec:
@@ -64,7 +83,7 @@ class EdiCodec:
             "messages": [self._tree(unit) for unit in units if unit.level is self._standard.message],
             "faults": [fault.text for unit in units for fault in unit.faults],
         }
-        return Decoded(tree, memory=Original(tree, body, units[0].head.style, self._options), plain=True)
+        return Decoded(tree, memory=self._original(tree, body, units[0], is_part=False), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The only message of an interchange."""
@@ -75,7 +94,7 @@ class EdiCodec:
         if len(messages) != 1:
             raise DecodeError(f"a part has one message, this one has {len(messages)}", line=1)
         tree = self._tree(messages[0])
-        return Decoded(tree, memory=Original(tree, raw, messages[0].head.style, self._options), plain=True)
+        return Decoded(tree, memory=self._original(tree, raw, messages[0], is_part=True), plain=True)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each message in an interchange of its own. A fault of a group or an interchange ends the parts."""
@@ -110,6 +129,7 @@ class EdiCodec:
         )
         if not is_same_style:
             return write_tree(tree, self._standard, options, memory.style, self._zone)
+        memory = memory.intact()
         return memory.raw if tree is memory.tree or tree == memory.tree else self._changed(tree, memory)
 
     def _changed(self, tree: Any, memory: Original) -> bytes:
@@ -117,20 +137,21 @@ class EdiCodec:
         standard, options = self._standard, self._options
         if memory.raw.startswith(BOM_UTF8):
             options = replace(options, encoding=memory.style.encoding)
+        writer = TreeWriter(standard, options, self._zone)
 
-        def old_lines(styles: Sequence[Style], known: Sequence[Line] = ()) -> list[Line]:
+        def old_lines(styles: Sequence[Style]) -> list[Line]:
             try:
-                return write_lines(memory.tree, standard, options, styles, self._zone, known)
+                return writer.lines(memory.tree, styles)
             except EncodeError:  # the change may correct the value that cannot be written
                 return []
 
         old = old_lines([memory.style])
-        if b"".join(line.data for line in old) == memory.raw:
-            return b"".join(line.data for line in write_lines(tree, standard, options, [memory.style], self._zone, old))
+        if join_lines(old) == memory.raw:
+            return join_lines(writer.lines(tree, [memory.style]))
         read = read_spelling(memory.raw, standard, memory.options)
         styles = [item.style for item in read if item.tag == standard.interchange.head]
-        old = old if len(styles) == 1 else old_lines(styles, old)
-        return respell(standard, read, old, write_lines(tree, standard, options, styles, self._zone, old))
+        old = old if len(styles) == 1 else old_lines(styles)
+        return respell(standard, read, old, writer.lines(tree, styles))
 
     def keeps(self, codec: object) -> bool:
         """Always False; `encode` decides instead, because the bytes of a part that was taken from a tree are JSON."""
@@ -156,6 +177,9 @@ class EdiCodec:
         ]
         return write_tree({"messages": joined}, self._standard, self._options, decoded[0].memory.style, self._zone)
 
+    def _original(self, tree: Any, raw: bytes, first: Unit, *, is_part: bool) -> Original:
+        return Original(tree, raw, first.head.style, self._options, _fingerprint(tree), is_part)
+
     def _tree(self, message: Unit) -> dict[str, Any]:
         envelopes = {unit.level.name: dict(unit.fields) for unit in message.envelopes}
         faults = [fault.text for fault in message.faults]
@@ -165,7 +189,7 @@ class EdiCodec:
         tree = self._tree(message)
         for fault in message.refusals(self._options):
             return BadPart(raw, fault.error(), message.head.line, tree)
-        memory = Original(tree, raw, message.head.style, self._options)
+        memory = self._original(tree, raw, message, is_part=True)
         return Part(tree, raw, message.head.line, outer, memory=memory)
 
     def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:

@@ -129,8 +129,9 @@ def _with_local_time(given: Mapping[str, Any], place: str, zone: tzinfo) -> Mapp
 def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year: bool) -> Head:
     """All fields as texts. A `date` that is a timestamp gives the `time` too."""
     for name in given:
-        is_extra = name == _STYLE_FIELDS.get(level.head) or (level.head != "ISA" and POSITION.fullmatch(str(name)))
-        if name not in level.positions and not is_extra:
+        if name in level.positions or name == _STYLE_FIELDS.get(level.head):
+            continue
+        if level.head == "ISA" or not POSITION.fullmatch(str(name)):
             text = f"{place}.{name!s:.60} is no field of {level.head}; its fields are {', '.join(level.positions)}"
             raise EncodeError(text, code="M224", place=place)
     moment = given.get("date")
@@ -138,7 +139,7 @@ def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year
         given = {**given, "date": f"{moment:%Y%m%d}"[0 if long_year else 2 :], "time": f"{moment:%H%M}"}
     elif isinstance(moment, date):
         given = {**given, "date": f"{moment:%Y%m%d}"[0 if long_year else 2 :]}
-    spelled = {name: spell_value(value, f"{place}.{name}") for name, value in given.items()}
+    spelled = {name: one if type(one) is str else spell_value(one, f"{place}.{name}") for name, one in given.items()}
     return dict.fromkeys(level.positions, "") | spelled
 
 

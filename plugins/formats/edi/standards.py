@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import Final
 
 from esb_plugins.formats.edi.separators import Segment, Separators
@@ -62,7 +63,7 @@ class Opening(Struct, frozen=True):
     advice: int = 0
 
 
-class Standard(Struct, frozen=True, kw_only=True):
+class Standard(Struct, frozen=True, kw_only=True, dict=True):
     """EDIFACT or X12."""
 
     name: str
@@ -81,7 +82,7 @@ class Standard(Struct, frozen=True, kw_only=True):
     lone: str = ""
     """A segment that is a message by itself."""
 
-    @property
+    @cached_property
     def envelope_tags(self) -> frozenset[str]:
         levels = (self.interchange, self.group, self.message)
         return frozenset(tag for level in levels for tag in (level.head, level.foot)).union(self.openers)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
+from functools import lru_cache
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -18,11 +19,12 @@ from esb_plugins.formats.edi.heads import (
     message_head,
     spell_value,
 )
+from esb_plugins.formats.edi.levels import LEVEL_TAGS
 from esb_plugins.formats.edi.nesting import flatten
 from esb_plugins.formats.edi.options import CodecOptions
 from esb_plugins.formats.edi.scanner import Style, head_separators
 from esb_plugins.formats.edi.segment_index import is_segment
-from esb_plugins.formats.edi.separators import Segment, Separators, occurrences
+from esb_plugins.formats.edi.separators import Segment, Separators, component_at, occurrences
 from esb_plugins.formats.edi.standards import (
     CHARACTER_SETS,
     POSITION,
@@ -41,6 +43,7 @@ from msgspec.structs import replace
 from esb import EncodeError
 
 _BESIDE_HEAD = ("interchange", "group", "segments", "faults")
+_ARE_TEXTS = frozenset({str}).issuperset
 
 
 class _Message(NamedTuple):
@@ -65,27 +68,71 @@ def write_tree(
 ) -> bytes:
     """Writes one message, or `{"messages": [...]}`. Neighbours with equal heads share an envelope. `read` is the style
     of the body that the tree came from, and `zone` the time zone of the heads. Raises EncodeError."""
-    return b"".join(line.data for line in write_lines(tree, standard, options, [read], zone))
+    return join_lines(TreeWriter(standard, options, zone).lines(tree, [read]))
 
 
-def write_lines(
-    tree: Any,
-    standard: Standard,
-    options: CodecOptions,
-    read: Sequence[Style | None],
-    zone: tzinfo,
-    known: Sequence[Line] = (),
-) -> list[Line]:
-    """The lines of `write_tree`. `read` has a style for each interchange; the last one holds for the others. A segment
-    of the `known` lines is not written again."""
-    messages = [_complete(standard, item, place, zone) for item, place in _messages_of(tree)]
-    lines, by_segment = [], {id(line.segment): line for line in known}
-    for number, (head, grouped) in enumerate(groupby(messages, lambda item: item.interchange)):
-        items, style = list(grouped), read[min(number, len(read) - 1)]
-        if style is not None and style.declines_repeats and _has_repeats(items):
-            style = replace(style, declines_repeats=False)
-        lines += _InterchangeWriter(standard, head, options, style, by_segment).write(items)
-    return lines
+def join_lines(lines: Sequence[Line]) -> bytes:
+    """The bytes of these lines."""
+    return b"".join([line.data for line in lines])
+
+
+class TreeWriter:
+    """Writes a tree, and then changed copies of it. A message or a segment that is the same object as before is not
+    checked and written again, so nothing may change a tree while this writer is in use."""
+
+    def __init__(self, standard: Standard, options: CodecOptions, zone: tzinfo) -> None:
+        self._standard = standard
+        self._options = options
+        self._zone = zone
+        self._messages: dict[int, tuple[Any, _Message]] = {}
+        self._lines: list[Line] = []
+        self._last_envelopes: tuple[Any, tuple[Head, Head | None]] | None = None
+
+    def lines(self, tree: Any, read: Sequence[Style | None]) -> list[Line]:
+        """The lines of `write_tree`. `read` has a style for each interchange; the last one holds for the others."""
+        messages = [self._message(item, place) for item, place in _messages_of(tree)]
+        lines, known = [], {id(line.segment): line for line in self._lines}
+        for number, (head, grouped) in enumerate(groupby(messages, lambda item: item.interchange)):
+            items, style = list(grouped), read[min(number, len(read) - 1)]
+            if style is not None and style.declines_repeats and _has_repeats(items):
+                style = replace(style, declines_repeats=False)
+            lines += _InterchangeWriter(self._standard, head, self._options, style, known).write(items)
+        self._lines = lines
+        return lines
+
+    def _message(self, item: Any, place: str) -> _Message:
+        known = self._messages.get(id(item))
+        if known is None or known[1].place != place:
+            known = self._messages[id(item)] = item, self._complete(item, place)
+        return known[1]
+
+    def _complete(self, item: Any, place: str) -> _Message:
+        standard = self._standard
+        if not isinstance(item, Mapping) or not isinstance(item.get("segments"), (list, tuple, Mapping)):
+            text = f"{place} is no message of {standard.name}: it needs interchange, type and the list segments"
+            raise EncodeError(text, place=place)
+        head = message_head(standard, {name: item[name] for name in item if name not in _BESIDE_HEAD}, place)
+        segments = _segments_of(item["segments"], standard, head["type"], f"{place}.segments")
+        interchange, group = self._envelopes(item.get("interchange"), item.get("group"), head["type"], place)
+        if standard is X12 and group is not None and "version" not in item:
+            head["version"] = guide_of(head["type"], group["version"])
+        return _Message(interchange, group, head, segments, place)
+
+    def _envelopes(self, interchange: Any, group: Any, kind: str, place: str) -> tuple[Head, Head | None]:
+        """The heads around a message of this type. Mostly they are those of the message before it."""
+        given, standard = (interchange, group, kind), self._standard
+        if self._last_envelopes is not None and self._last_envelopes[0] == given:
+            return self._last_envelopes[1]
+        outer, inner = interchange_head(standard, interchange, group, f"{place}.interchange", self._zone), None
+        if kind != standard.lone and (group is not None or standard is X12):
+            inner = group_head(standard, group or {}, outer, kind, f"{place}.group", self._zone)
+        if _has_only_texts(interchange) and _has_only_texts(group or {}):  # equal numbers can differ: 1 and 1.0
+            self._last_envelopes = given, (outer, inner)
+        return outer, inner
+
+
+def _has_only_texts(head: Any) -> bool:
+    return type(head) is dict and _ARE_TEXTS(map(type, head.values()))
 
 
 def _has_repeats(messages: Sequence[_Message]) -> bool:
@@ -107,25 +154,12 @@ def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
         yield {**item, **merged} if merged else item, f"body.messages[{number}]"
 
 
-def _complete(standard: Standard, item: Any, place: str, zone: tzinfo) -> _Message:
-    if not isinstance(item, Mapping) or not isinstance(item.get("segments"), (list, tuple, Mapping)):
-        text = f"{place} is no message of {standard.name}: it needs interchange, type and the list segments"
-        raise EncodeError(text, place=place)
-    head = message_head(standard, {name: item[name] for name in item if name not in _BESIDE_HEAD}, place)
-    segments = _segments_of(item["segments"], standard, head["type"], f"{place}.segments")
-    group = item.get("group")
-    interchange = interchange_head(standard, item.get("interchange"), group, f"{place}.interchange", zone)
-    if head["type"] == standard.lone or (group is None and standard is not X12):
-        return _Message(interchange, None, head, segments, place)
-    group = group_head(standard, group or {}, interchange, head["type"], f"{place}.group", zone)
-    if standard is X12 and "version" not in item:
-        head["version"] = guide_of(head["type"], group["version"])
-    return _Message(interchange, group, head, segments, place)
-
-
 def _segments_of(given: Any, standard: Standard, message_type: str, place: str) -> list[Segment]:
     """The flat segments, with the numbers and the totals that the tree leaves out."""
-    segments, envelope_tags = flatten(given, place), standard.envelope_tags
+    envelope_tags = standard.envelope_tags
+    if (tags := _tags_of_flat(given)) is not None and tags.isdisjoint(envelope_tags):
+        return with_totals(given, message_type, place)
+    segments = flatten(given, place)
     for number, segment in enumerate(segments):
         tag = segment[0] if is_segment(segment) else ""
         if not TAG.fullmatch(tag):
@@ -137,6 +171,17 @@ def _segments_of(given: Any, standard: Standard, message_type: str, place: str) 
     return with_totals(segments, message_type, place)
 
 
+def _tags_of_flat(given: Any) -> set[str] | None:
+    """The tags of a list of valid segments whose levels have their numbers, as a read gives it; else None."""
+    if type(given) is not list:
+        return None
+    tags = {item[0] if type(item) is list and item and type(item[0]) is str else "" for item in given}
+    if not all(map(TAG.fullmatch, tags)):
+        return None
+    levels = () if tags.isdisjoint(LEVEL_TAGS) else (item for item in given if item[0] in LEVEL_TAGS)
+    return tags if all(component_at(item, 1) for item in levels) else None
+
+
 class SegmentWriter:
     """Writes segments in one style. Empty components and elements at the end are left out."""
 
@@ -146,10 +191,30 @@ class SegmentWriter:
         self._releases = {ord(sign): signs.release + sign for sign in signs.reserved if signs.release}
         refused = ("" if signs.release else signs.reserved) + ("" if keeps_breaks else "\r\n")
         self._refused = re.compile(f"[{re.escape(refused)}]" if refused else "(?!)")
+        self._special = re.compile(f"[{re.escape(signs.reserved)}\r\n]")
 
     def write(self, segment: Segment, place: str) -> bytes:
-        elements = [self._element(item, f"{place}[{at}]") for at, item in enumerate(segment)]
-        return self.line(_joined(self._signs.element, elements), place)
+        text = self._plain_text(segment)
+        if text is None:
+            elements = [self._element(item, f"{place}[{at}]") for at, item in enumerate(segment)]
+            text = _joined(self._signs.element, elements)
+        return self.line(text, place)
+
+    def _plain_text(self, segment: Segment) -> str | None:
+        """The text of a segment of texts and lists of texts, when none of them has a separator or a line break."""
+        component, values, elements = self._signs.component, [], []
+        for item in segment:
+            if type(item) is str:
+                values.append(item)
+            elif type(item) is list and component and _ARE_TEXTS(map(type, item)):
+                values += item
+                item = component.join(item).rstrip(component)
+            else:
+                return None
+            elements.append(item)
+        if self._special.search("".join(values)):
+            return None
+        return self._signs.element.join(elements).rstrip(self._signs.element)
 
     def line(self, text: str, place: str) -> bytes:
         """The text with the terminator and the line end."""
@@ -267,24 +332,35 @@ class _InterchangeWriter:
         return lines
 
     def _content(self, message: _Message) -> Iterator[Line]:
+        style = self._style
         for number, segment in enumerate(message.segments):
             line = self._known.get(id(segment))
-            if line is None or line.style != self._style:
+            if line is None or line.style != style:
                 data = self._segments.write(segment, f"{message.place}.segments[{number}]")
-                line = Line(segment[0], data, self._style, segment)
+                line = Line(segment[0], data, style, segment)
             yield line
 
     def _head_segment(self, level: Level, head: Head, place: str) -> Line:
-        unnamed = {name: (int(found[1]), int(found[2])) for name in head if (found := POSITION.fullmatch(name))}
         segment: Segment = [level.head]
-        for name, (element, component) in {**level.positions, **unnamed}.items():
-            segment += [[] for _ in range(element + 1 - len(segment))]
-            segment[element] += [""] * (component - len(segment[element]))
-            segment[element][component - 1] = head[name]
+        for names in _layout(tuple(level.positions.items()), tuple(head)):
+            texts = [head.get(name, "") for name in names]
+            segment.append(texts[0] if len(texts) == 1 else texts)
         return Line(level.head, self._heads.write(segment, place), self._style)
 
     def _foot(self, level: Level, count: int, head: Head) -> Line:
-        return Line(level.foot, self._heads.write([level.foot, count, head["reference"]], "body"), self._style)
+        return Line(level.foot, self._heads.write([level.foot, str(count), head["reference"]], "body"), self._style)
+
+
+@lru_cache(64)
+def _layout(positions: tuple[tuple[str, tuple[int, int]], ...], names: tuple[str, ...]) -> list[list[str]]:
+    """The names of the fields of a head, by element and component. A position without a field has ""."""
+    unnamed = [(name, (int(found[1]), int(found[2]))) for name in names if (found := POSITION.fullmatch(name))]
+    layout: list[list[str]] = []
+    for name, (element, component) in (*positions, *unnamed):
+        layout += [[] for _ in range(element - len(layout))]
+        layout[element - 1] += [""] * (component - len(layout[element - 1]))
+        layout[element - 1][component - 1] = name
+    return layout
 
 
 def envelope_writer(standard: Standard, style: Style) -> SegmentWriter:
