@@ -37,11 +37,11 @@ class Connection(asyncio.Protocol):
         self._found_bytes = 0
         self._pause_timer: asyncio.TimerHandle | None = None
         self._transport: Any = None
-        self._arrived = asyncio.Event()
+        self._waiters: list[asyncio.Future[bool]] = []
         self._writable = asyncio.Event()
         self._closed = asyncio.Event()
         self._end: OSError | None = None
-        self._is_cut_off = self._is_paused = self._is_stopped = self._is_receiving = False
+        self._is_cut_off = self._is_paused = self._is_stopped = False
         self._writable.set()
 
     @property
@@ -52,7 +52,7 @@ class Connection(asyncio.Protocol):
     @property
     def is_stale(self) -> bool:
         """Whether the connection has ended, or has unrequested bytes that would be read as the next answer."""
-        return not self.is_open or not self._buffer.is_empty or bool(self._found)
+        return self._end is not None or not self._buffer.is_empty or bool(self._found)
 
     @property
     def is_stopped(self) -> bool:
@@ -174,7 +174,7 @@ class Connection(asyncio.Protocol):
                 self._found_bytes += len(message)
         except BrokenFrame as error:
             self._found.append(error)
-        self._arrived.set()
+        self._wake()
 
     def _end_after_pause(self) -> bytes | None:
         cause = f"no byte came for {self._frames.patience:g}s"
@@ -189,20 +189,25 @@ class Connection(asyncio.Protocol):
         return self._buffer.finish(str(self._end))
 
     async def _wait_for_bytes(self, until: float | None) -> None:
-        self._arrived.clear()
-        self._is_receiving = True
+        """Raises TimeoutError. A future with a timer costs half as much as an event within `asyncio.timeout`."""
         if self._is_paused and not self._is_stopped:
             self._is_paused = False
             self._transport.resume_reading()
             self._time_pause()
+        loop = asyncio.get_running_loop()
+        self._waiters.append(waiter := loop.create_future())
+        timer = None if until is None else loop.call_at(until, _resolve, waiter, False)
         try:
-            if until is None:
-                await self._arrived.wait()
-            else:
-                async with asyncio.timeout_at(until):
-                    await self._arrived.wait()
+            if not await waiter:
+                raise TimeoutError
         finally:
-            self._is_receiving = False
+            self._waiters.remove(waiter)
+            if timer is not None:
+                timer.cancel()
+
+    def _wake(self) -> None:
+        for waiter in self._waiters:
+            _resolve(waiter, True)
 
     async def send(self, message: bytes) -> None:
         """Sends a message in its frame. Raises EncodeError when it does not fit the framing, and ConnectionError."""
@@ -276,7 +281,7 @@ class Connection(asyncio.Protocol):
         if self._end is None:
             self._end, self._is_cut_off = error, is_cut_off
         self._time_pause()
-        self._arrived.set()
+        self._wake()
 
     # asyncio.Protocol
 
@@ -291,8 +296,8 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._buffer.feed(data)
-        self._arrived.set()
-        if self.unread > self.read_ahead and not self._is_receiving and not self._is_paused:
+        self._wake()
+        if not self._waiters and self.unread > self.read_ahead and not self._is_paused:
             self._is_paused = True
             self._transport.pause_reading()
         if self._frames.quiet is not None:
@@ -314,6 +319,11 @@ class Connection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._writable.set()
+
+
+def _resolve(waiter: asyncio.Future[bool], has_arrived: bool) -> None:
+    if not waiter.done():
+        waiter.set_result(has_arrived)
 
 
 def _keep_alive(wire: Any) -> None:

@@ -160,7 +160,7 @@ class FrameBuffer:
 
     def next(self) -> bytes | None:
         """The next message; None when it is not complete yet. Raises BrokenFrame, and skips that frame."""
-        if not self._is_inside and not self._find_start():
+        if not self._bytes or not (self._is_inside or self._find_start()):
             return None
         if self._prefix is not None or self._frames.size is not None:
             return self._next_counted()

@@ -114,7 +114,9 @@ class ConnectionPool:
         return None
 
     def _is_stale(self, connection: Connection) -> bool:
-        if self._on_unasked is not None and (connection.is_stale or connection.outside):
+        if not (connection.is_stale or connection.outside):
+            return False
+        if self._on_unasked is not None:
             self._on_unasked(connection)
         return connection.is_stale
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -97,8 +97,9 @@ async def _receive(connection: Connection) -> list[bytes]:
     outside = b""
     while not frames:
         try:
-            with suppress(TimeoutError):
-                frames = [await connection.receive(PAUSE_S), *connection.take_arrived(MAX_ARRIVED)]
+            frames = [await connection.receive(PAUSE_S), *connection.take_arrived(MAX_ARRIVED)]
+        except TimeoutError:
+            pass
         except ConnectionError:
             if not _is_whole(outside := connection.outside):
                 raise
