@@ -97,7 +97,12 @@ class Bus:
         self.subscriptions = Subscriptions(store)
         services.subscriptions = self.subscriptions.events
         self.pauses = Pauses(config, store, services, lanes, sources)
-        self.watchdog = Watchdog(float(config.bus.step_timeout), self._on_stall, self.pauses.record_hang)
+        self.watchdog = Watchdog(
+            float(config.bus.step_timeout),
+            self._on_stall,
+            self.pauses.record_hang,
+            lambda: running.registry.plugin_packages(),
+        )
 
         entries = ClusterContext(
             pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,

@@ -94,6 +94,12 @@ class Registry(Struct, frozen=True, kw_only=True):
         """The components of esb itself, as `target file`."""
         return frozenset(name for item in self.plugins if is_shipped_file(item.file) for name in item.components)
 
+    def plugin_packages(self) -> set[str]:
+        """The top-level names of the modules of all plugins that esb does not ship."""
+        installed = [item.file.partition(":")[0] for item in self.plugins if item.distribution]
+        local = [getattr(item, "__module__", None) or getattr(item, "__name__", "") for item in self.modules.values()]
+        return {name.partition(".")[0] for name in (*installed, *local) if not is_shipped_file(name)}
+
     def numberings(self) -> dict[str, Numbering]:
         """The numbering of each format that has one, by media type. No plugin is imported for it."""
         found = self.components.loaded() if isinstance(self.components, Components) else self.components.values()

@@ -12,12 +12,14 @@ import threading
 import time
 import traceback
 import types
-from collections.abc import Callable, Coroutine, Generator, Iterator
+from collections.abc import Callable, Collection, Coroutine, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
 from esb.errors import StepTimeout
+from esb.plugin.loop_budget import GivenUp, LoopBudget, can_give_up
 
 IDLE_SHARE = 0.05
 """A process that uses less of a processor is idle: the measured code waits by its own choice."""
@@ -166,17 +168,23 @@ class Watchdog:
     thread checks the limits ten times a second.
 
     `owner` names the part of the configuration that a call belongs to (`route orders`, `target erp`). `on_kill` gets
-    the owner and the seconds that its code held on, just before the process is ended because of it."""
+    the owner and the seconds that its code held on, just before the process is ended because of it.
+    `plugin_packages` returns the packages whose code is never given up."""
 
     def __init__(
         self,
         step_timeout: float,
         on_stall: Callable[[Stall], None] | None = None,
         on_kill: Callable[[str, float], None] | None = None,
+        plugin_packages: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._timeout = step_timeout
+        self._plugin_packages = plugin_packages
+        self._budget = LoopBudget(lambda: self._started, self._send_alarm)
+        self._given_up = self._kept = -1.0  # the starts of the last calls over budget that were given up, and not
         self._on_stall = on_stall or (lambda stall: None)
         self._on_kill = on_kill or (lambda owner, seconds: None)
+        self.was_slow = False
         self._owner = ""
         self._interval_s = min(0.1, step_timeout / 4)
         self._loop_call: tuple[float, GuardedCall] | None = None
@@ -202,10 +210,27 @@ class Watchdog:
         finally:
             self._finish(call)
 
-    def guard_stage(self, owner: str, stages: Generator[None, None, R]) -> R | None:
-        """Runs a generator up to its next pause, like a guarded call. Returns its result when it has ended."""
+    def guard_briefly(self, owner: str, call: Callable[..., R], *arguments: Any) -> R:
+        """Runs a pure call like `guard`. Raises GivenUp when it is over its budget, unless a plugin's code runs then.
+        Afterwards `was_slow` says whether such calls belong in a thread. A foreign step that waits or hangs does not:
+        it can be stopped only on the loop."""
+        budget = self._budget
         self._owner = owner
-        self._started = time.monotonic()
+        self._started = budget.started = time.monotonic()
+        if not budget.is_awake:
+            budget.wake()
+        try:
+            return call(*arguments)
+        finally:
+            self._finish(call)
+
+    def guard_stage(self, owner: str, stages: Generator[None, None, R]) -> R | None:
+        """Runs a generator up to its next pause, like `guard_briefly`. Returns its result when it has ended."""
+        budget = self._budget
+        self._owner = owner
+        self._started = budget.started = time.monotonic()
+        if not budget.is_awake:
+            budget.wake()
         try:
             return next(stages)
         except StopIteration as end:
@@ -217,9 +242,13 @@ class Watchdog:
     def _finish(self, code: Any) -> None:
         started, self._started = self._started, 0.0
         elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already
+        self.was_slow = started == self._budget.overdue
         if elapsed_s > STALL_S:
             part, _thread_state.slow_code = getattr(_thread_state, "slow_code", ""), ""
             self._on_stall(Stall(self._owner, getattr(code, "__qualname__", repr(code)), part, elapsed_s))
+            self.was_slow |= not part  # the budget does not see a library that keeps the interpreter lock
+        if started == self._given_up:
+            raise GivenUp  # also when a library has caught the first one
 
     @types.coroutine
     def guard_coroutine(self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
@@ -294,17 +323,22 @@ class Watchdog:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Runs the checking thread and the signal handler for the duration of the block. Outside the process's main
+        """Runs the checking threads and the signal handler for the duration of the block. Outside the process's main
         thread no handler can be set, and only code in threads is stopped."""
         handles = threading.get_ident() == self._main and sys.platform != "win32"
         before = signal.signal(signal.SIGALRM, self._on_alarm) if handles else None
-        thread = threading.Thread(target=self._run, args=(handles,), name="watchdog", daemon=True)
-        thread.start()
+        threads = [threading.Thread(target=self._run, args=(handles,), name="watchdog", daemon=True)]
+        if handles:
+            threads.append(threading.Thread(target=self._budget.watch, args=(self._main,), name="budget", daemon=True))
+        for thread in threads:
+            thread.start()
         try:
             yield
         finally:
             self._stop.set()
-            thread.join(timeout=1.0)
+            self._budget.close()
+            for thread in threads:
+                thread.join(timeout=1.0)
             if handles:
                 signal.signal(signal.SIGALRM, before)
 
@@ -324,6 +358,10 @@ class Watchdog:
             self._overdue = started
             os.kill(os.getpid(), signal.SIGALRM)
 
+    def _send_alarm(self) -> None:
+        if signal.getsignal(signal.SIGALRM) == self._on_alarm:  # another bus of this process may have changed it
+            signal.pthread_kill(self._main or 0, signal.SIGALRM)
+
     def _check_threads(self) -> None:
         with self._lock:
             for thread, call in self._calls.items():
@@ -341,11 +379,24 @@ class Watchdog:
         call.deadline = used_s + self._timeout
         return True
 
-    def _on_alarm(self, number: int, frame: object) -> None:
+    def _on_alarm(self, number: int, frame: types.FrameType | None) -> None:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
         if self._started and self._started == self._overdue:
-            self._overdue = 0.0
+            self._overdue, self._budget.overdue = 0.0, -1.0
             raise StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped")
+        if self._started == self._budget.overdue != self._kept and frame is not None:
+            self._give_up(frame)
+
+    def _give_up(self, innermost: types.FrameType) -> None:
+        """Raises GivenUp if the code that runs allows it. A foreign step that is seen here is not repeated: it would
+        take as long again."""
+        stack = (frame for frame, _ in traceback.walk_stack(innermost))
+        frames = list(takewhile(lambda frame: frame.f_code not in _BRIEF_GUARDS, stack))
+        if any(frame.f_code is name_if_slow.__code__ for frame in frames):
+            self._kept = self._started
+        elif frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
+            self._given_up = self._started
+            raise GivenUp
 
     def _kill_process(self, owner: str, place: str, thread: int, held_s: float) -> None:
         frame = sys._current_frames().get(thread)
@@ -354,3 +405,6 @@ class Watchdog:
         log.critical(text, place, held_s, owner, where, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)
+
+
+_BRIEF_GUARDS = (Watchdog.guard_briefly.__code__, Watchdog.guard_stage.__code__)

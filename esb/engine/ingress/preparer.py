@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
+from functools import partial
 from typing import Final, cast
 
 from msgspec import Struct
@@ -23,10 +25,11 @@ from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
 from esb.message.source_names import SOURCE_KEY, source_number
+from esb.plugin.loop_budget import BUDGET_S, GivenUp
 from esb.plugin.sources import Incoming
 
 THREAD_DECODE_BYTES = 262_144
-"""Larger bodies are decoded in a thread, so that the event loop goes on."""
+"""Larger bodies are planned in a thread at once, smaller ones when they have turned out to be slow."""
 
 ALONE_BYTES = 10_000_000
 """Larger bodies of one source are planned one after the other, so that only one of their trees is in memory."""
@@ -49,7 +52,7 @@ Prepared = Acceptance | BaseException
 class Planning(Struct, eq=False):
     """A message that is ready for its planner. `payload` is the SHA-256 of its body. `entry` is in the journal
     while it is planned, so that the next start knows if the process dies of it. `result` is set by planning in
-    stages."""
+    stages, and is GivenUp when that took too long for the event loop."""
 
     incoming: Incoming
     message: Message
@@ -146,7 +149,7 @@ class Preparer:
     def plans_at_once(self, messages: Sequence[Incoming]) -> bool:
         """Whether the running configuration plans these messages without a thread and without a file."""
         planner = self._find_planner(self._route)
-        if planner is None or planner.route.blocking:
+        if planner is None or planner.blocks:
             return False
         return all(type(message.body) is bytes and len(message.body) <= MAX_INLINE_BYTES for message in messages)
 
@@ -206,10 +209,12 @@ class Preparer:
             except Exception as error:
                 begun.append(error)
         items = [item for item in begun if isinstance(item, Planning)]
-        self._plan_in_stages([item for item in items if not item.planner.route.blocking])
+        await self._plan_in_stages(
+            [item for item in items if item.body.size < item.planner.slow.from_bytes and not item.planner.blocks]
+        )
         for item in items:
-            # Without a result: a configuration that is new or on trial has steps that block.
-            if item.result is None or isinstance(item.result, NotReady):
+            # Without a result: the body may be slow, or a configuration that is new or on trial has steps that block.
+            if item.result is None or isinstance(item.result, (NotReady, GivenUp)):
                 [item.result] = await asyncio.gather(self._run_planner(item), return_exceptions=True)
                 if isinstance(item.result, NotReady):
                     return [self._to_result(one) for one in begun[: begun.index(item) + 1]]
@@ -249,35 +254,56 @@ class Preparer:
         return await self._run_steps(item)
 
     async def _run_steps(self, item: Planning) -> Plan:
-        """Runs the steps of the route, in a thread when they block or the body is large."""
-        planner, size, watchdog = item.planner, item.body.size, self._context.watchdog
+        """Runs the steps of the route: in a thread when they block, or the body is large or slow."""
+        planner, size, watchdog, slow = item.planner, item.body.size, self._context.watchdog, item.planner.slow
         arguments = (item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once)
+        if planner.blocks or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
+            return await self._run_in_thread(item, planner.plan, *arguments)
+        is_given_up = type(item.result) is GivenUp
+        if size < slow.from_bytes and not is_given_up:
+            slot = self._store.inflight.enter_encoded(item.entry)
+            try:
+                return watchdog.guard_briefly(self._owner, planner.plan, *arguments)
+            except GivenUp:
+                is_given_up = True
+            finally:
+                self._store.inflight.leave(slot)
+                if watchdog.was_slow:
+                    slow.add(size)
+        async with slow.turns:
+            return await self._run_in_thread(item, slow.measure, partial(planner.plan, *arguments), size, is_given_up)
+
+    async def _run_in_thread(self, item: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
         slot = self._store.inflight.enter_encoded(item.entry)
         try:
-            if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
-                return await watchdog.run_in_thread(self._owner, size, planner.plan, *arguments)
-            return watchdog.guard(self._owner, planner.plan, *arguments)
+            return await self._context.watchdog.run_in_thread(self._owner, item.body.size, plan, *arguments)
         finally:
             self._store.inflight.leave(slot)
 
-    def _plan_in_stages(self, items: Sequence[Planning]) -> None:
-        """Sets the result of each message. All pass one step before the next; the time limit and the journal apply to
-        the message that is in a step."""
-        owner, guard, journal = self._owner, self._context.watchdog.guard_stage, self._store.inflight
-        enter, leave = journal.enter_encoded, journal.leave
+    async def _plan_in_stages(self, items: Sequence[Planning]) -> None:
+        """Sets the result of each message. All pass one step before the next; the time limit, the budget and the
+        journal apply to the message that is in a step. Other tasks run whenever all together have used a budget."""
+        owner, watchdog, journal = self._owner, self._context.watchdog, self._store.inflight
+        guard, enter, leave = watchdog.guard_stage, journal.enter_encoded, journal.leave
         running = [
             (item, item.planner.plan_in_stages(item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once))
             for item in items
         ]
+        pause_at = time.monotonic() + BUDGET_S
         while running:
             for item, stages in running:
                 slot = enter(item.entry)
                 try:
                     item.result = guard(owner, stages)
-                except Exception as error:
+                except (Exception, GivenUp) as error:
                     item.result = error
                 finally:
                     leave(slot)
+                if watchdog.was_slow:
+                    item.planner.slow.add(item.body.size)
+                if time.monotonic() > pause_at:
+                    await asyncio.sleep(0)
+                    pause_at = time.monotonic() + BUDGET_S
             running = [pair for pair in running if pair[0].result is None]
 
     def _to_result(self, item: Planning | Exception) -> Prepared:

@@ -68,6 +68,10 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
     graph = RouteGraph(config.routes, DIRECT_EDGES)
     for name in config.routes:
         following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
+    if blocking := {name for name, planner in planners.items() if planner.route.blocking}:
+        handovers = RouteGraph(config.routes, ("handover",))
+        for name, planner in planners.items():
+            planner.blocks = not blocking.isdisjoint(handovers.paths([name]))
     return planners
 
 

@@ -58,6 +58,7 @@ from esb.message.delivery_marks import REQUEST_ID_KEY, without_variables
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.remote_steps import Answer, Question, requested_route
+from esb.plugin.slow_bodies import SlowBodies
 from esb.plugin.sources import Version
 
 MAX_HOPS = 16
@@ -138,6 +139,8 @@ class Planner:
     ) -> None:
         self.route = route
         self.spec = route.spec
+        self.blocks = route.blocking  # also set when a route blocks that this one hands messages to
+        self.slow = SlowBodies()
         # No bound method: a planner that refers to itself is freed by the garbage collector, which blocks the loop.
         self.scope = partial(scope_of, var, zone, route)
         self._routes = routes

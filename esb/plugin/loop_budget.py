@@ -1,0 +1,66 @@
+"""Finds a call that computes on the event loop for longer than its budget, and decides whether it may be given up."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable
+from types import FrameType
+from typing import Final
+
+BUDGET_S = 0.01
+"""A call is over its budget when it has computed this long after a check has first seen it."""
+
+_UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading"})
+"""An exception in their code could leave half a module or a held lock, or lose a line of the log."""
+
+
+class GivenUp(BaseException):
+    """Ends a call that is over its budget. It is no Exception, so that no step takes it for a fault of its message."""
+
+
+def can_give_up(frames: Iterable[FrameType], plugin_packages: Collection[str]) -> bool:
+    """Whether an exception may end the code of these frames. A plugin may be filling a cache, for example, and would go
+    on with half of it."""
+    packages = {str(frame.f_globals.get("__name__")).partition(".")[0] for frame in frames}
+    return packages.isdisjoint(_UNSTOPPABLE_PACKAGES) and packages.isdisjoint(plugin_packages)
+
+
+class LoopBudget:
+    """Watches calls on the event loop from a thread, which sleeps while there are none. Before each call the caller
+    sets `started` to its start, and calls `wake` unless `is_awake`. `running` returns the start of any call that is
+    under way; `on_overdue` is called when `overdue` has been set to it."""
+
+    def __init__(self, running: Callable[[], float], on_overdue: Callable[[], None]) -> None:
+        self.started = self.overdue = -1.0
+        self.is_awake = False
+        self._running = running
+        self._on_overdue = on_overdue
+        self._wakeup = threading.Event()
+        self._is_closed = False
+
+    def wake(self) -> None:
+        self.is_awake = True
+        self._wakeup.set()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._wakeup.set()
+
+    def watch(self, thread: int) -> None:
+        """Checks the calls of that thread until `close`. Only its processor time counts: a quick call that waits for a
+        processor stays within the budget."""
+        clock, seen, since = time.pthread_getcpuclockid(thread), -1.0, 0.0
+        while self._wakeup.wait() and not self._is_closed:
+            time.sleep(BUDGET_S / 2 if seen == self._running() else BUDGET_S)
+            started, used = self.started, time.clock_gettime(clock)
+            if started != seen:
+                seen, since = started, used
+            elif started != self._running():
+                self._wakeup.clear()
+                self.is_awake = False
+                if self.started != seen or self._is_closed:
+                    self.wake()
+            elif used - since >= BUDGET_S:
+                self.overdue, since = started, used
+                self._on_overdue()

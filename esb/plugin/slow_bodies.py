@@ -1,0 +1,69 @@
+"""Plans the small bodies of a route in threads, from the first one that has taken too long for the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Final, TypeVar
+
+from esb.plugin.loop_budget import BUDGET_S
+
+QUICK_IN_A_ROW = 16
+"""After so many quick bodies in threads, a route's bodies are planned on the event loop again."""
+
+MAX_THREADS = 2
+"""Threads for the slow bodies of one route: a quick body can pass a slow one, and the loop still gets the interpreter
+lock."""
+
+R = TypeVar("R")
+_IS_SECOND_RUN: Final = ContextVar("is_second_run", default=False)
+_recent_lines: Final[deque[int]] = deque(maxlen=1024)
+
+
+def _is_new_line(record: logging.LogRecord) -> bool:
+    """False for a line that the planning of this message has written before it was given up."""
+    line = hash((getattr(record, "message_id", ""), str(record.msg), str(record.args)))
+    if not _IS_SECOND_RUN.get():
+        _recent_lines.append(line)
+        return True
+    try:
+        _recent_lines.remove(line)
+    except ValueError:
+        return True
+    return False
+
+
+for _subject in ("esb.steps", "esb.routing"):
+    logging.getLogger(_subject).addFilter(_is_new_line)
+
+
+class SlowBodies:
+    """Remembers that a route has slow bodies. Those of at least `from_bytes` are planned in threads, each in one of
+    the `turns`."""
+
+    def __init__(self) -> None:
+        self.from_bytes = float("inf")
+        self.turns = asyncio.Semaphore(MAX_THREADS)
+        self._quick = 0
+
+    def add(self, size: int) -> None:
+        """Notes that a body of this size has taken long."""
+        self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
+
+    def measure(self, plan: Callable[[], R], size: int, is_second_run: bool) -> R:
+        """Plans a body in this thread, and notes whether it was slow."""
+        _IS_SECOND_RUN.set(is_second_run)  # the thread has a copy of the context
+        used = time.thread_time()
+        try:
+            return plan()
+        finally:
+            if time.thread_time() - used > BUDGET_S:
+                self.add(size)
+            else:
+                self._quick += 1
+                if is_second_run or self._quick >= QUICK_IN_A_ROW:
+                    self.from_bytes = float("inf")

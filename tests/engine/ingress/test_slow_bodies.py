@@ -1,0 +1,175 @@
+"""A small body whose planning takes long does not stop the event loop (R18)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from typing import Any
+
+import pytest
+from msgspec import Struct
+from support.waiting import until
+
+from esb import Component, Incoming, hook
+from esb.plugin.loop_budget import BUDGET_S
+from esb.plugin.slow_bodies import QUICK_IN_A_ROW
+from esb.testing.harness import Harness, open_harness
+
+CONFIG = """
+esb = 1
+[bus]
+step_timeout = "10s"
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+order_by = "all"
+[route.r]
+from = [{ memory = "r" }, { route = true }]
+do = [{ read = "json" }, { log = "before {body.n}" }, { log = "stands for a slow step" }, { log = "after {body.n}" }]
+to = ["erp"]
+[route.hands]
+from = { memory = "hands" }
+to = ["route:r"]
+[route.plugin]
+from = { memory = "plugin" }
+do = [{ read = "json" }, { fill = "x" }]
+to = ["erp"]
+[route.first]
+from = { memory = "first" }
+to = ["route:second"]
+[route.second]
+from = { route = true }
+to = ["route:blocks"]
+[route.blocks]
+from = { route = true }
+do = [{ read = "json" }, { waits = "x" }]
+to = ["erp"]
+"""
+# The code of a shipped step, which computes until the test lets it end.
+SLOW_APPLY = """
+def apply(message):
+    if message.body.get("slow"):
+        threads.append(current_thread())
+        while not may_end.is_set():
+            pass
+    return (message,)
+"""
+
+
+class Options(Struct, frozen=True, forbid_unknown_fields=True):
+    name: str
+
+
+class Fill:
+    """A plugin whose step computes for several budgets, and notes where it has run to its end."""
+
+    def __init__(self) -> None:
+        self.begun = 0
+        self.on_loop: list[bool] = []
+
+    def apply(self, message: Any) -> Any:
+        self.begun += 1
+        end = time.thread_time() + 6 * BUDGET_S
+        while message.body.get("slow") and time.thread_time() < end:
+            pass
+        self.on_loop.append(threading.current_thread() is threading.main_thread())
+        return (message,)
+
+    @hook
+    def esb_steps(self) -> list[Component[Any]]:
+        return [
+            Component(
+                kind="step", name=name, about="for tests", options=Options, main="name", blocking=name == "waits",
+                open=lambda options, context: nullcontext(self), example=f'do = [{{ {name} = "x" }}]',
+            )
+            for name in ("fill", "waits")
+        ]  # fmt: skip
+
+
+class SlowStep:
+    def __init__(self) -> None:
+        self.threads: list[threading.Thread] = []
+        self.may_end = threading.Event()
+
+    def install(self, bus: Harness) -> None:
+        names = {"threads": self.threads, "may_end": self.may_end, "current_thread": threading.current_thread}
+        exec(SLOW_APPLY, names)
+        bus.bus.planners.current("r").route.steps[2].step.apply = names["apply"]
+
+    async def is_in_thread(self) -> None:
+        """Returns only if the event loop runs while the step computes."""
+        await until(lambda: self.threads and self.threads[-1] is not threading.main_thread(), seconds=20)
+
+
+@pytest.fixture
+def step() -> Iterator[SlowStep]:
+    yield (slow := SlowStep())
+    slow.may_end.set()
+
+
+def body(number: int, *, slow: bool = False) -> bytes:
+    return json.dumps({"n": number, "slow": slow}).encode()
+
+
+def delivered(bus: Harness) -> list[int]:
+    return [json.loads(item.body)["n"] for item in bus.targets["erp"].taken]
+
+
+@pytest.mark.parametrize("route", ["r", "hands"])
+async def test_other_messages_are_accepted_while_the_first_slow_body_is_planned_r18(
+    route: str, step: SlowStep, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO, "esb.steps")
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        step.install(bus)
+        slow = asyncio.ensure_future(bus.send(route, body(1, slow=True)))
+        await step.is_in_thread()
+        await bus.send(route, body(2))
+        assert not slow.done()
+        step.may_end.set()
+        await slow
+        await bus.settled()
+        assert delivered(bus) == [2, 1]
+    lines = [record.getMessage() for record in caplog.records if record.name == "esb.steps"]
+    assert lines == ["before 1", "before 2", "after 2", "after 1"]
+
+
+async def test_a_batch_with_a_slow_body_keeps_its_order_and_its_record_of_crashes_r18(step: SlowStep) -> None:
+    messages = [Incoming(body=body(number, slow=number == 1), claim=str(number)) for number in range(4)]
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        step.install(bus)
+        batch = asyncio.ensure_future(bus.bus.inbound.acceptor_for_worker("r", "r").many(messages))
+        await step.is_in_thread()
+        assert [number for number in range(4) if bus.bus.store.inflight.is_inflight("claim", str(number))] == [1]
+        step.may_end.set()
+        await batch
+        await bus.settled()
+        assert delivered(bus) == [0, 1, 2, 3]
+
+
+async def test_a_plugins_code_is_not_cut_short_and_its_route_remembers_the_slow_body_r18() -> None:
+    async with open_harness(CONFIG, plugins=[plugin := Fill()]) as bus:
+        for number in range(2):
+            await bus.send("plugin", body(number, slow=True))
+        assert (plugin.begun, plugin.on_loop) == (2, [True, False])
+        for number in range(QUICK_IN_A_ROW):
+            await bus.send("plugin", body(number))
+        assert not any(plugin.on_loop[1:])
+
+        async def is_back_on_loop() -> bool:
+            await bus.send("plugin", body(0))
+            return plugin.on_loop[-1]
+
+        await until(is_back_on_loop)
+
+
+async def test_a_blocking_step_of_a_route_that_messages_are_handed_to_runs_in_a_thread_r18() -> None:
+    async with open_harness(CONFIG, plugins=[plugin := Fill()]) as bus:
+        await bus.send("first", body(1))
+    assert plugin.on_loop == [False]
