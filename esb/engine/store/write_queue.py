@@ -103,10 +103,13 @@ class WriteQueue:
             self._settlements.append(outcomes)
             self._end_hold()
             return
-        if not self._delivered and self._is_busy():
-            self._hold = self._loop.call_later(HOLD_S, self._end_hold)
+        is_first = not self._delivered
         self._delivered.append(outcomes)
-        if self._hold is None:
+        if any(item.delivery.order_key is not None for item in outcomes.items):  # the next of its key waits for it
+            self._end_hold()
+        elif is_first and self._is_busy():
+            self._hold = self._loop.call_later(HOLD_S, self._end_hold)
+        elif self._hold is None:
             self._wake()
 
     def add_job(self, job: Job[Any]) -> None:

@@ -17,6 +17,7 @@ from esb.engine.staged.store.open_messages import _OPEN, _REJECTED, _STAGED
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
+from esb.engine.store.sqlite.selects import among
 from esb.engine.store.store import Store
 
 QUERIES: dict[str, str] = {
@@ -53,9 +54,11 @@ QUERIES: dict[str, str] = {
     "who stands on a slip": ordering._BEFORE_ON_SLIP,
     "the next stop of a slip": ordering._NEXT_ON_SLIP,
     "parking a line": ordering._PARK,
-    "settling in bulk": lifecycle._WITH_ONE_NOTE,
-    "settling with several notes": lifecycle._WITH_NOTES,
-    "closing in bulk": lifecycle._DONE,
+    "settling in bulk": lifecycle._DELIVER.format(f"note = ? WHERE id {among([1, 2])[0]}"),
+    "settling with several notes": lifecycle._DELIVER.format(lifecycle._WITH_NOTES),
+    "settling the heads of lines": lifecycle._DELIVER_FROM_LINES.format(lifecycle._WITH_NOTES),
+    "the next heads of lines": ordering._WAITING_HEADS,
+    "closing in bulk": lifecycle._DONE.format(among([1, 2])[0]),
     "closing with several deliveries": lifecycle._SHRINK,
     "settling one": lifecycle._FOUND,
     "held deliveries": f"{dead_letter_queries._DELIVERIES} AND d.id > :after ORDER BY d.id LIMIT 1",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.store_builders import accept, check_books, opened
+from support.store_builders import accept, check_books, delivery, opened
 
 from esb.engine.store import write_queue
 from esb.engine.store.records import Settlement
@@ -53,3 +53,12 @@ async def test_an_outcome_is_committed_when_its_time_is_over(tmp_path, monkeypat
     async with opened(tmp_path) as store:
         [row] = (await accept(store, "a")).deliveries
         assert (await store.settle(Settlement(delivery=row, state="delivered"))).state == "done"
+
+
+@pytest.mark.usefixtures("long_hold")
+async def test_the_outcome_of_an_ordered_delivery_does_not_wait_with_the_others(tmp_path):
+    async with opened(tmp_path) as store:
+        outcome, _ = await held_outcome(store)
+        [row] = (await accept(store, delivery("a", order_key="k"))).deliveries
+        assert (await store.settle(Settlement(delivery=row, state="delivered"))).state == "done"
+        assert outcome.done()

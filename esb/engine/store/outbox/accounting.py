@@ -95,7 +95,7 @@ class AccountingEntries:
     def write(self, db: sqlite3.Connection) -> None:
         """Writes the sums into the transaction; the backlog changes stay here for the counts in memory."""
         _WRITE.insert(db, [(*key, n) for key, n in self.sums.items() if n])
-        _WAIT.insert(db, [(target, *counts) for target, counts in self.waiting.items()])
+        _WAIT.insert(db, [(target, *counts) for target, counts in self.waiting.items() if any(counts)])
 
 
 def add_pruned_probe(entries: AccountingEntries, book: str, name: str, hour: int, state: str, n: int = 1) -> None:

@@ -25,7 +25,7 @@ from esb.engine.store.records import (
     is_slip,
 )
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
-from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.selects import Columns, among
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.plugin.remote_steps import Answer
 
@@ -38,13 +38,14 @@ FIRST_ATTEMPTS, LAST_ATTEMPTS = 10, 40
 
 _DELIVER = """UPDATE delivery SET state = 'delivered', due = NULL, attempts = attempts + 1, error = '', crashes = 0,
 cause = '', ended_at = ?, {} AND state IN ('due', 'forwarded') AND line IS NULL"""
-_WITH_ONE_NOTE = _DELIVER.format("note = ? WHERE id IN (SELECT value FROM json_each(?))")
-_WITH_NOTES = _DELIVER.format(
-    "note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
-)
+_DELIVER_FROM_LINES = f"""UPDATE delivery SET state = 'delivered', due = NULL, attempts = 1, error = '', crashes = 0,
+cause = '', line = NULL, ended_at = ?, {{}} AND state IN ('due', 'forwarded') AND line = {ordering.IN_LINE}
+AND attempts = 0 AND origin IS NULL"""
+"""A row that was tried or moved meanwhile does not match: its outcome may be outdated."""
+_WITH_NOTES = "note = notes.value FROM json_each(?) notes WHERE delivery.id = CAST(notes.key AS INTEGER)"
 _BROUGHT = "UPDATE delivery SET holder = ? WHERE id IN (SELECT value FROM json_each(?))"
 _DONE = """UPDATE message SET state = 'done', open = 0, worst = 3, closed_at = ?
-WHERE id IN (SELECT value FROM json_each(?)) AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
+WHERE id {} AND open = 1 AND worst = 0 AND stage = '' AND state = 'open'"""
 _SHRINK = """UPDATE message SET open = open - :n, worst = max(worst, 3),
 closed_at = CASE WHEN open = :n THEN :now END, state = CASE WHEN open > :n THEN 'open'
 WHEN worst <= 3 THEN 'done' WHEN worst = 4 THEN 'expired' ELSE 'dead' END
@@ -99,7 +100,8 @@ def accept(transaction: Transaction, drafts: Sequence[Draft]) -> None:
 
 
 def is_simple_delivered(item: Settlement) -> bool:
-    """Whether a settlement is "delivered", with nothing else to write than its note and its sent record."""
+    """Whether a settlement is "delivered", with nothing else to write than its note, its sent record and the end of
+    its place in a line."""
     return (
         item.state == "delivered"
         and item.reply is None
@@ -108,7 +110,7 @@ def is_simple_delivered(item: Settlement) -> bool:
         and item.attempt is None
         and item.counts
         and not item.late
-        and item.delivery.order_key is None
+        and (item.delivery.order_key is None or not item.delivery.attempts)
         and not item.delivery.is_slip_stop
         and RESPONSE_ROUTE_KEY not in item.delivery.values
         and "\0" not in item.note  # SQLite cuts a JSON text there
@@ -118,25 +120,37 @@ def is_simple_delivered(item: Settlement) -> bool:
 def settle_delivered(transaction: Transaction, items: Sequence[Settlement]) -> list[SettlementResult]:
     """Settles many plain deliveries at once. Raises ConcurrentChange when one of them has ended otherwise meanwhile."""
     db, rows = transaction.db, [item.delivery for item in items]
-    notes = {item.delivery.row: item.note for item in items}
-    if len(set(notes.values())) == 1:
-        changed = db.execute(_WITH_ONE_NOTE, (transaction.now, items[0].note, _ids(list(notes))))
-    else:
-        if (cipher := cipher_of(db)).is_on:  # SQLite would call back for each note
-            notes = {row: cipher.seal_text(note) for row, note in notes.items()}
-        changed = run_sealed(db, _WITH_NOTES, (transaction.now, _ids(notes).decode()))
-    if changed.rowcount != len(rows):
+    ordered = {item.delivery.row: item.note for item in items if item.delivery.order_key is not None}
+    others = {item.delivery.row: item.note for item in items if item.delivery.order_key is None}
+    if _deliver(transaction, _DELIVER, others) + _deliver(transaction, _DELIVER_FROM_LINES, ordered) != len(rows):
         raise ConcurrentChange
     record_nodes(transaction, rows)
     save_records(transaction, items)
     alone = [row.message for row in rows if row.is_only]
-    if alone and db.execute(_DONE, (transaction.now, _ids(alone))).rowcount != len(alone):
+    is_meant, messages = among(alone)
+    if alone and db.execute(_DONE.format(is_meant), (transaction.now, messages)).rowcount != len(alone):
         raise ConcurrentChange
     left = _close_messages(transaction, rows) if len(alone) < len(rows) else {}
     _count_delivered(transaction, rows, left)
-    if not left:
-        return [RESULTS["done"]] * len(rows)
-    return [RESULTS[left.get(row.message, "done")] for row in rows]
+    results = [RESULTS[left.get(row.message, "done")] for row in rows] if left else [RESULTS["done"]] * len(rows)
+    if ordered and (released := ordering.wake_heads(transaction, list(ordered))):
+        for at, row in enumerate(rows):
+            if row.row in released:
+                results[at] = SettlementResult(state=results[at].state, promoted=[released[row.row]])
+    return results
+
+
+def _deliver(transaction: Transaction, update: str, notes: Mapping[int, str]) -> int:
+    """Ends the deliveries with these rows, each with its note. Returns how many have ended."""
+    if not notes:
+        return 0
+    db, now, distinct = transaction.db, transaction.now, set(notes.values())
+    if len(distinct) == 1:
+        is_meant, rows = among(list(notes))
+        return db.execute(update.format(f"note = ? WHERE id {is_meant}"), (now, distinct.pop(), rows)).rowcount
+    if (cipher := cipher_of(db)).is_on:  # SQLite would call back for each note
+        notes = {row: cipher.seal_text(note) for row, note in notes.items()}
+    return run_sealed(db, update.format(_WITH_NOTES), (now, _ids(notes).decode())).rowcount
 
 
 def record_nodes(transaction: Transaction, rows: Sequence[StoredDelivery]) -> None:

@@ -9,12 +9,15 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
+import msgspec
 from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, Draft, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SLIP_PREFIX, Stored, StoredDelivery, is_slip
+from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
+from esb.engine.store.sqlite.selects import select_rows
 
 IN_LINE, STUCK_HEAD = 1, 2
 """Values of `line`: a row waits in its order key's line; a stuck first row, behind which the others are parked
@@ -26,6 +29,16 @@ _BEFORE = f"SELECT max(line), max(seq) FROM delivery WHERE {_AT_TARGET}"
 _BEFORE_ON_SLIP = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _NEXT = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
 _NEXT_ON_SLIP = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
+_ENDS = """SELECT column3 AS number, max(line) AS state, max(seq) AS last FROM {}
+CROSS JOIN delivery INDEXED BY delivery_line
+WHERE target = column1 AND order_key = column2 AND line IS NOT NULL GROUP BY column3"""
+_WAITING_HEADS = """SELECT json_group_object(CAST(head.id AS TEXT), ended.id) FROM json_each(?) wanted
+CROSS JOIN delivery ended ON ended.id = wanted.value CROSS JOIN delivery head ON head.id = (
+SELECT id FROM delivery INDEXED BY delivery_line
+WHERE target = ended.target AND order_key = ended.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
+WHERE head.state = 'due' AND head.due IS NULL"""
+"""The first rows that only wait for their turn, in the lines of some rows, each with one of these rows."""
+_WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
 _PARK = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
@@ -40,8 +53,12 @@ _UNPLANNED_PART = f"""WITH RECURSIVE up (id) AS (SELECT parent {_STAGED} AND id 
 UNION SELECT m.parent FROM message m JOIN up ON m.id = up.id) SELECT 1 FROM up WHERE id <= :last LIMIT 1"""
 STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
 
+Line = tuple[str, str]
+"""A target and an order key."""
+
 _ID, _TARGET, _STATE, _DUE, _KEY = DELIVERY_CELLS.places("id", "target", "state", "due", "order_key")
 _SEQ, _LINE, _ERROR, _PRINT = DELIVERY_CELLS.places("seq", "line", "error", "fingerprint")
+_decode_heads = msgspec.json.Decoder(dict[int, int]).decode
 
 
 class Head(Struct, frozen=True):
@@ -89,12 +106,27 @@ def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int
     return state or 0, last or 0
 
 
+def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) -> dict[Line, tuple[int, int]]:
+    """`_line_end` for many lines at targets, with few statements. Slips are left out, and so is a single line."""
+    wanted = list({(target, key) for target, key in lines if key is not None and not is_slip(key)})
+    if len(wanted) < 2:
+        return {}
+    ends = dict.fromkeys(wanted, (0, 0))
+    for at in range(0, len(wanted), MAX_STATEMENT_ROWS):
+        targets, keys = zip(*wanted[at : at + MAX_STATEMENT_ROWS], strict=True)
+        size, values = padded_values([targets, [index_of(db, key) for key in keys], range(at + 1, at + 1 + len(keys))])
+        query = _ENDS.format(values_clause(3, size))
+        for number, state, last in select_rows(db, "number, state, last", query, values):
+            ends[wanted[number - 1]] = (state, last)
+    return ends
+
+
 def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
     """Gives the ordered deliveries of these drafts their places: behind those on disk and earlier ones of the batch."""
-    lines: dict[tuple[str, str], tuple[int, int]] = {}
+    drafts = [item for item in drafts if item.is_ordered]
+    stored = _line_ends(db, [(row[_TARGET], row[_KEY]) for item in drafts for row in item.deliveries])
+    lines: dict[Line, tuple[int, int]] = {}
     for item in drafts:
-        if not item.is_ordered:
-            continue
         waits: set[int] = set()
         former_keys = dict(item.former_order_keys or ())
         for place, row in enumerate(item.deliveries):
@@ -104,7 +136,7 @@ def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
             if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
                 row = DELIVERY_CELLS.replace(row, order_key=former)  # a line of format 1 goes on until it is empty
             line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
-            state, last = lines.get(line) or _line_end(db, *line)
+            state, last = lines.get(line) or stored.get(line) or _line_end(db, *line)
             # Row numbers are given out before the transaction: one that commits late must not get an earlier place.
             seq = max(row[_ID], last + 1)
             lines[line] = (max(state, IN_LINE), seq)
@@ -147,6 +179,16 @@ def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDel
         return []
     transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, first.row))
     return transaction.read_deliveries((first.row,))
+
+
+def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, StoredDelivery]:
+    """`wake_head` for the lines at targets that these rows have left. Returns each released delivery by one of the
+    rows."""
+    (found,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
+    if not (heads := _decode_heads(found)):
+        return {}
+    transaction.db.execute(_WAKE, (transaction.now, msgspec.json.encode(list(heads))))
+    return {heads[head.row]: head for head in transaction.read_deliveries(heads)}
 
 
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:

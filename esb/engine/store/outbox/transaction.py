@@ -44,7 +44,7 @@ _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
 _STORED = Columns(f"""d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due,
 d.order_key, d.attempts, d.crashes, d.maybe_sent, d.expires, m.headers, d.params,
 coalesce(d.edited, d.body) AS body_id, b.media, d.size, {body_table.content()},
-m.open = 1 AND m.worst = 0 AND m.stage = '' AND d.line IS NULL AS is_only, d.since, d.batch, d.note""")
+m.open = 1 AND m.worst = 0 AND m.stage = '' AS is_only, d.since, d.batch, d.note""")
 _READ = f"""SELECT {_STORED}
 FROM json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value CROSS JOIN message m ON m.id = d.message
 LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""

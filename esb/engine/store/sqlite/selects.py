@@ -43,6 +43,12 @@ class Columns:
         return [self._names.index(name) for name in names]
 
 
+def among(rows: Sequence[int]) -> tuple[str, int | bytes]:
+    """The comparison of a column with these row numbers, and its one parameter. For a list SQLite builds two temporary
+    tables, which takes longer than changing one row."""
+    return ("= ?", rows[0]) if len(rows) == 1 else ("IN (SELECT value FROM json_each(?))", msgspec.json.encode(rows))
+
+
 def select_value(db: sqlite3.Connection, query: str, parameters: Sequence[Any] | Mapping[str, Any] = ()) -> Any:
     """The first cell of the first row; None without a row."""
     value, *_ = db.execute(query, parameters).fetchone() or (None,)
