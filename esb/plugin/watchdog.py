@@ -316,10 +316,10 @@ class Watchdog:
                     raise_in_thread(thread, None)
 
     @property
-    def renew_limit(self) -> Callable[[int], None]:
-        """The function that gives the call which this thread runs the time for a new piece of work of some bytes."""
+    def thread_call(self) -> GuardedCall:
+        """The guarded call that this thread runs, which renews its limit for each piece of work."""
         call: GuardedCall = _thread_state.call
-        return call.renew
+        return call
 
     @contextmanager
     def watching(self) -> Iterator[None]:

@@ -3,10 +3,9 @@ same code."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
@@ -82,6 +81,25 @@ class Plan(Struct, frozen=True):
     """The key in the other format of the configuration, if it differs there."""
 
 
+class Unplanned(Struct):
+    """A message behind a staged step, until it has its `plan`. `messages` are what the steps have made of it so far."""
+
+    message: Message
+    body: NewBody
+    context: PlanContext
+    messages: Sequence[Message]
+    error: Exception | None = None
+    plan: NewMessage | None = None
+    fields: dict[str, Any] | None = None
+    """The keys of a part."""
+    used_s: float = 0.0
+    """The time that has counted against its limit."""
+
+
+TakeTurns = Callable[[Sequence[Unplanned]], Iterable[Unplanned]]
+"""Yields each message for one stage of its planning, and may limit its time meanwhile."""
+
+
 def _worst_state(states: Sequence[Fate | None]) -> Fate | None:
     """The state that needs attention, else the first one; None when only the deliveries decide."""
     known = [fate for fate in states if fate is not None]
@@ -155,6 +173,7 @@ class Planner:
         self._has_part_keys = route.part_once is not None or bool(route.part_keys)
         has_responses = any(to.response is not None for to in route.spec.recipients)
         self._must_store = has_responses or any(step.members.stores_bodies for step in all_steps(route))
+        self._split_at = route.split_index or 0
         self._sections = {after: route.section_after(after) for after in route.stops}
 
     def plan(
@@ -210,28 +229,41 @@ class Planner:
             replace(new, keys=keys, stage=stage) if keys or stage else new, key, context.version, context.other_key
         )
 
-    def plan_part(
+    def begin_part(
         self,
         message: Message,
         body: NewBody,
-        uid: str,
+        place: PartPlace,
         decisions: DecisionLog,
-        last: bool,
+        error: Exception | None = None,
         listener: PlanListener | None = None,
-    ) -> NewMessage:
-        """Plans one part of a split message, from the step after the split."""
-        split_at, position = self.route.split_index, decisions.part
-        assert split_at is not None and position is not None
-        place = uid, position[0], last
+    ) -> Unplanned:
+        """A part of a split message for `plan_parts`. With an `error` it cannot be read, and is quarantined alone."""
+        listener, first_step = listener or self.listener, self._split_at + 1
+        context = PlanContext(decisions, message.raw, message.headers, listener, first_step, False, place)
+        return Unplanned(message, body, context, (message,), error)
+
+    def plan_parts(self, parts: Sequence[Unplanned], take_turns: TakeTurns = iter) -> list[NewMessage]:
+        """Plans parts from the step after the split. Each gets the plan that it would get alone."""
+        for part in take_turns(parts if self._has_part_keys else [part for part in parts if part.error is not None]):
+            self._check_part(part)
+        self._plan_together([part for part in parts if part.plan is None], "part", self._split_at, take_turns)
+        plans = cast(list[NewMessage], [part.plan for part in parts])
         if not self._has_part_keys:
-            return self.plan_after(message, body, "part", split_at, decisions, listener, place)
-        keys: dict[str, Any] = {}
-        try:
-            self._add_part_keys(message, keys)
-        except MessageError as error:
-            ending = self._steps.bad_data_error(error, None)
-            return self.end_with_error(message, body, "part", decisions, ending, place, **keys)
-        return replace(self.plan_after(message, body, "part", split_at, decisions, listener, place), **keys)
+            return plans
+        return [replace(new, **part.fields) if part.fields else new for new, part in zip(plans, parts, strict=True)]
+
+    def _check_part(self, part: Unplanned) -> None:
+        """Computes the keys of a part. Ends it when it cannot be read, or lacks a key."""
+        message, context, error = part.message, part.context, part.error
+        part.fields = {}
+        if error is None or type(message.body) is not bytes:
+            try:
+                self._add_part_keys(message, part.fields)
+            except MessageError as missing:
+                error = error or self._steps.bad_data_error(missing, None)
+        if error is not None:
+            part.plan = self.end_with_error(message, part.body, "part", context.decisions, error, context.place)
 
     def _add_part_keys(self, message: Message, fields: dict[str, Any]) -> None:
         """Adds the keys of a part to its `fields`, as far as they can be computed. Raises MessageError."""
@@ -246,33 +278,44 @@ class Planner:
 
     def plan_after(
         self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
-        listener: PlanListener | None = None, place: PartPlace = NO_PLACE,
+        listener: PlanListener | None = None,
     ) -> NewMessage:  # fmt: skip
         """Plans from the staged step at index `after` to the next one, or to the deliveries. A rejected message is
         quarantined, since it was accepted already."""
-        listener = listener or self.listener
-        context = PlanContext(decisions, message.raw, message.headers, listener, after + 1, False, place)
-        steps, stop = self._sections.get(after) or self.route.section_after(after)
-        try:
-            rest = self._steps.run(steps, (message,), context)
-            if stop is not None:
-                self._stop_before(stop, rest, context)
-                return replace(self._record(message, body, made, "open", "", context), stage=self.route.stage_of(stop))
-            state, reason, cause = self._route_messages(rest, message, context)
-        except PLUGIN_ERRORS as error:
-            return self._record_failure(message, body, made, error, context)
-        return self._record(message, body, made, state, reason, context, cause)
+        context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)
+        item = Unplanned(message, body, context, (message,))
+        self._plan_together((item,), made, after, iter)
+        assert item.plan is not None
+        return item.plan
 
-    def plan_bad_part(
-        self, message: Message, body: NewBody, uid: str, decisions: DecisionLog, last: bool, error: Exception
-    ) -> NewMessage:
-        """A part that cannot be read. It is quarantined alone, and the other parts continue."""
-        assert decisions.part is not None
-        fields: dict[str, Any] = {}
-        if type(message.body) is not bytes:
-            with suppress(MessageError):
-                self._add_part_keys(message, fields)
-        return self.end_with_error(message, body, "part", decisions, error, (uid, decisions.part[0], last), **fields)
+    def _plan_together(
+        self, items: Sequence[Unplanned], made: MessageOrigin, after: int, take_turns: TakeTurns
+    ) -> None:
+        """Sets the plan of each item. All pass one step before the next: its code stays in the processor's cache. The
+        last step shares its turn with the routing, since one more turn costs more than it saves."""
+        steps, stop = self._sections.get(after) or self.route.section_after(after)
+        run, last_step = self._steps.run, steps[-1:]
+        for step in steps[:-1]:
+            for item in take_turns(items):
+                try:
+                    item.messages = run((step,), item.messages, item.context)
+                except PLUGIN_ERRORS as error:
+                    item.plan = self._record_failure(item.message, item.body, made, error, item.context)
+            items = [item for item in items if item.plan is None]
+        for item in take_turns(items):
+            message, context = item.message, item.context
+            try:
+                rest = run(last_step, item.messages, context)
+                if stop is not None:
+                    self._stop_before(stop, rest, context)
+                    new = self._record(message, item.body, made, "open", "", context)
+                    item.plan = replace(new, stage=self.route.stage_of(stop))
+                    continue
+                state, reason, cause = self._route_messages(rest, message, context)
+            except PLUGIN_ERRORS as error:
+                item.plan = self._record_failure(message, item.body, made, error, context)
+            else:
+                item.plan = self._record(message, item.body, made, state, reason, context, cause)
 
     def end_with_error(
         self,
@@ -285,7 +328,7 @@ class Planner:
         **fields: Any,
     ) -> NewMessage:
         """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `fields` are
-        the keys of a part."""
+        set in its record."""
         context = PlanContext(decisions, message.raw, message.headers, place=place)
         errors = error.errors if isinstance(error, MessageError) else ()
         ending = error if isinstance(error, PlanEnded) else PlanEnded("quarantined", describe(error), errors)

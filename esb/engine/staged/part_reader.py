@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.message_keys import content_digest
-from esb.engine.routing.planner import Planner
+from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
@@ -43,14 +43,13 @@ MAX_CHUNK_PARTS = 500
 MAX_CHUNK_BYTES = 2_000_000
 """Bytes of one commit's parts; the last part may exceed the limit."""
 
+BATCH_PARTS = 50
+"""Parts that pass one step before the next. The results of that step are in memory for all of them."""
+
 READ_BYTES = 262_144
 """Bytes read from a body's file at a time."""
 
 MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
-
-
-PartMessage = tuple[Message, NewBody, DecisionLog, bool, Exception | None]
-"""A part before its plan: whether it is the last one, and the error of a part that cannot be used."""
 
 
 class TooManyBadParts(MessageError):
@@ -127,6 +126,7 @@ class PartReader:
         self._whole_source = self._message.source
         self._about: Mapping[str, Any] = {}
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
+        self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
 
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
@@ -197,8 +197,9 @@ class PartReader:
         self._pattern = replace(
             whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
         )
+        call = self._watchdog.thread_call
         for _ in range(skip):
-            self._watchdog.renew_limit(self._row.size)  # a packed body has more parts than its size allows time for
+            call.renew(self._row.size)  # a packed body has more parts than its size allows time for
             if next(self._parts, None) is None:
                 raise MessageError(MOVED_PARTS, code="M283")
             self._index += 1
@@ -348,62 +349,76 @@ class PartReader:
             finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, max_parts)
         except MessageError as error:
             return made, error, False
+        self.may_have_bad_parts |= any(new.stage or new.state != "open" for new in made)
         return made, None, finished
 
     def _fill(self, made: list[NewMessage], max_parts: int) -> bool:
         """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
-        All are read before the first is planned: the code of each stage then stays in the processor's cache."""
-        parts: list[PartMessage] = []
-        try:
-            return self._read_chunk(parts, max_parts)
-        finally:
-            self._plan_chunk(parts, made)
+        They are read and planned in batches. A listener follows one part to its end before the next."""
+        batch_parts = BATCH_PARTS if self._listener is None and self._planner.listener is None else 1
+        room, is_finished = MAX_CHUNK_BYTES, False
+        while not is_finished and len(made) < max_parts and room > 0:
+            parts: list[Unplanned] = []
+            try:
+                is_finished, room = self._read_batch(parts, min(batch_parts, max_parts - len(made)), room)
+            finally:
+                made += self._planner.plan_parts(parts, self._take_turns)
+        return is_finished
 
-    def _read_chunk(self, parts: list[PartMessage], max_parts: int) -> bool:
-        """Adds the next parts, each within a time limit of its own. Returns whether the input is finished."""
-        renew_limit, whole_size, size = self._watchdog.renew_limit, self._row.size, 0
-        for part, last in self._parts:
+    def _read_batch(self, parts: list[Unplanned], count: int, room: int) -> tuple[bool, int]:
+        """Adds the next parts, each within a time limit of its own, until they fill `room` bytes. Returns whether the
+        input is finished, and the room that is left."""
+        call, last = self._watchdog.thread_call, True
+        meter, renewed_s = call.meter, call.meter.used_s
+        call.renew(self._row.size)
+        for part, last in islice(self._parts, count):
             self._index += 1
             parts.append(self._to_message(part, last))
-            size += len(part.raw)
-            if len(parts) >= max_parts or size >= MAX_CHUNK_BYTES:
-                return last
-            renew_limit(whole_size)
+            room -= len(part.raw)
+            if room <= 0:
+                break
+            if meter.used_s != renewed_s:  # it moves only ten times a second
+                renewed_s = meter.used_s
+                call.renew(self._row.size)
         if not self._index:
             self._require_list()
-        return True
+        return last, room
 
-    def _plan_chunk(self, parts: Sequence[PartMessage], made: list[NewMessage]) -> None:
-        """Plans the parts, each within a time limit of its own."""
-        renew_limit, planner, uid = self._watchdog.renew_limit, self._planner, self._row.uid
-        for message, body, decisions, last, error in parts:
-            renew_limit(body.size)
-            if error is None:
-                made.append(planner.plan_part(message, body, uid, decisions, last, self._listener))
-            else:
-                made.append(planner.plan_bad_part(message, body, uid, decisions, last, error))
+    def _take_turns(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
+        """Gives each part the rest of its own time limit, which holds for all its stages together."""
+        call = self._watchdog.thread_call
+        meter, renew = call.meter, call.renew
+        for part in parts:
+            renew(part.body.size)
+            if part.used_s:
+                call.extend(-part.used_s)
+            began_s, deadline = meter.used_s, call.deadline
+            yield part
+            if meter.used_s != began_s:  # a step that may wait has moved the deadline by that time
+                part.used_s += meter.used_s - began_s - (call.deadline - deadline)
+        renew(0)
 
-    def _to_message(self, part: Part | BadPart, last: bool) -> PartMessage:
+    def _to_message(self, part: Part | BadPart, last: bool) -> Unplanned:
         index, pattern, raw = self._index, self._pattern, part.raw
-        uid = self._uids.uid(index)
+        uid, place, begin = self._uids.uid(index), (self._row.uid, index, last), self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         decisions = DecisionLog(part=(index, part.count if isinstance(part, Part) else None, last, part.line))
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
         if not isinstance(part, Part):
-            return self._bad_message(part, uid), body, decisions, last, part.error
+            return begin(self._bad_message(part, uid), body, place, decisions, part.error)
         if part.about is not self._about and (part.about or self._about):
             pattern = self._renew_pattern(part.about)
         if self._split.carry:
             try:
                 carried, decisions.carry = self._carried_values(part)
             except MessageError as error:
-                return self._bad_message(part, uid), body, decisions, last, error
+                return begin(self._bad_message(part, uid), body, place, decisions, error)
             pattern = replace(pattern, parent=carried)
         variables = part_variables(decisions)
         origin = pattern.origin if self._shares_origin else part
         message = replace(pattern, uid=uid, body=part.tree, raw=raw, part=variables, memory=part.memory, origin=origin)
-        return message, body, decisions, last, None
+        return begin(message, body, place, decisions, None, self._listener)
 
     def _renew_pattern(self, about: Mapping[str, Any]) -> Message:
         """Parts with the same `about` share their `source`, so that the store encodes it once."""

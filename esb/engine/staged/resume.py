@@ -85,9 +85,9 @@ def replan(
     if row.made == "part":
         decisions.errors, decisions.step = (), ""
         message, bad = decode_part(planner, stored_message(row, data), decisions, json)
-        if bad is not None:
-            return planner.plan_bad_part(message, body, row.parent or "", decisions, row.last, bad)
-        return planner.plan_part(message, body, row.parent or "", decisions, row.last, listener)
+        assert decisions.part is not None
+        place = row.parent or "", decisions.part[0], row.last
+        return planner.plan_parts([planner.begin_part(message, body, place, decisions, bad, listener)])[0]
     after = DecisionLog(after=decisions.after, marks=decisions.marks)
     message, stop = stored_message(row, data), find_step(planner, decisions.after)
     try:

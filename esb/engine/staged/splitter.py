@@ -359,7 +359,7 @@ class Splitter:
             extra = about_message(row, "split.empty")
             log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
         file = _describe_file(planner, row, correction) if reader.has_digests else None
-        if file is not None and (error is not None or await self._has_bad_parts(last)):
+        if file is not None and (error is not None or await self._has_bad_parts(last, reader)):
             file = await thread.run(_with_rows, file, reader, last.next_index)
         await self._commit_end(planner, _end_split(replace(last, file=file), error))
 
@@ -414,8 +414,10 @@ class Splitter:
             last = replace(last, reason=f"{last.reason}; {hint}")
         await self._commit(after_split(planner, last), planner)
 
-    async def _has_bad_parts(self, last: Progress) -> bool:
+    async def _has_bad_parts(self, last: Progress, reader: PartReader) -> bool:
         """Whether a part of this last chunk, or of an earlier one, is quarantined."""
+        if not (reader.may_have_bad_parts or last.message.parts_done):
+            return False
         if any(new.state == "quarantined" for new in last.made):
             return True
         has_earlier = last.next_index > len(last.made)

@@ -107,6 +107,8 @@ def _entry_name(name: str) -> str:
 def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
     """Parks the quarantined messages that this file corrects, and remembers the file if it has faults itself."""
     db, message = transaction.db, progress.message
+    if not (file.digests or file.replaced or file.corrects or file.resembles):
+        return
     for row in file.replaced:
         change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
