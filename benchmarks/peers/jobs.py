@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from load import ORDER
@@ -40,7 +40,10 @@ def read_hl7(body: bytes) -> tuple[int, object]:
 class Job:
     """`queues` are those that are filled, `source` where it begins, `place` says where the nth message must come out,
     `made` what it must be. `read` gives the number and the content of a message that came out. Messages with the same
-    `key` must come out in the order of their numbers."""
+    `key` must come out in the order of their numbers.
+
+    `count` messages are measured after `warm` others. They come over `senders` connections. A job that is `like`
+    another one has the routes of that one."""
 
     name: str
     about: str
@@ -51,6 +54,15 @@ class Job:
     made: Callable[[int], object]
     read: Callable[[bytes], tuple[int, object]] = read_json
     key: Callable[[int], int] | None = None
+    count: int = field(kw_only=True)
+    warm: int = field(kw_only=True)
+    senders: int = 0
+    like: str = ""
+
+    @property
+    def routes(self) -> str:
+        """The name of its files."""
+        return self.like or self.name
 
 
 def _country(number: int) -> str:
@@ -120,29 +132,37 @@ def update_for_lab(number: int) -> bytes:
     return UPDATE.format(number=number, patient=patient(number), receiver="LAB", name="EXAMPLE").encode()
 
 
+FROM_QUEUE = Job(
+    "from_queue", "RabbitMQ to RabbitMQ: XML in, routed by content to three queues, JSON out",
+    "queue", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000,
+)  # fmt: skip
+FULL_STORE = replace(FROM_QUEUE, name="from_queue_full", about="the same with a full store", like="from_queue")
+FROM_MLLP = Job(
+    "from_mllp", "MLLP to MLLP: HL7 acknowledged when it is kept, two fields changed, in order by patient",
+    "mllp", tuple(f"kept-{lane}" for lane in range(SENDERS)), update, lambda number: "sink", update_for_lab,
+    read_hl7, patient, count=6000, warm=8000, senders=SENDERS,
+)  # fmt: skip
 JOBS = {
     job.name: job
     for job in (
-        Job(
-            "from_queue", "RabbitMQ to RabbitMQ: XML in, routed by content to three queues, JSON out",
-            "queue", ("big", "local", "rest"), order, queue_of_order, order_as_json,
-        ),
+        FROM_QUEUE,
+        FULL_STORE,
         Job(
             "from_kafka", "Kafka to Kafka: XML in, routed by content to three topics, JSON out",
-            "kafka", ("big", "local", "rest"), order, queue_of_order, order_as_json,
+            "kafka", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000,
         ),
         Job(
             "from_http", "HTTP to HTTP: JSON posted, answered when it is kept, JSON of another shape posted on",
-            "http", ("kept",), shop_order, lambda number: "sink", order_as_json,
+            "http", ("kept",), shop_order, lambda number: "sink", order_as_json, count=10_000, warm=8000, senders=64,
         ),
         Job(
             "from_file", f"files to RabbitMQ: CSV of {ROWS:,} rows each, a JSON message a row",
-            "file", ("rows",), row, lambda number: "rows", row_as_json,
+            "file", ("rows",), row, lambda number: "rows", row_as_json, count=60_000, warm=10_000,
         ),
-        Job(
-            "from_mllp", "MLLP to MLLP: HL7 acknowledged when it is kept, two fields changed, in order by patient",
-            "mllp", tuple(f"kept-{lane}" for lane in range(SENDERS)), update, lambda number: "sink", update_for_lab,
-            read_hl7, patient,
+        FROM_MLLP,
+        replace(
+            FROM_MLLP, name="from_mllp_one", about="the same from one connection", like="from_mllp", senders=1,
+            count=4000, warm=6000,
         ),
     )
 }  # fmt: skip

@@ -11,9 +11,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from full_store import copy_full_store
+from jobs import FULL_STORE, JOBS
+
 HERE = Path(__file__).resolve().parent
 NEEDS = ("faststream", "aio_pika", "aiohttp", "aiokafka", "httptools", "lxml", "msgspec", "uvicorn", "uvloop")
 """What the FastStream jobs import."""
+RETAIN = 'retain = { body = "2s", journey = "4s" }'
+LONG_RETAIN = 'retain = { body = "365d", journey = "365d" }'
+USUAL_JOBS = tuple(name for name in JOBS if name != FULL_STORE.name)
 KEEP_PLACES = {"from_queue": 'queue = "orders"', "from_file": 'split = "rows"'}
 """The text of a job's table that `keep` may follow."""
 
@@ -38,23 +44,18 @@ class Place:
 @dataclass(frozen=True)
 class Product:
     """`keeps` is what holds a message once its sender is told that it is taken; `missing` says what has to be
-    installed, "" for nothing; `command` is for a job, by its name; `jobs` is the folder in which each job that it can
-    do has a file; `only` names its jobs instead. `consumers` is the number of its members in a group of Kafka."""
+    installed, "" for nothing; `command` is for a job, by the name of its routes; `jobs` are those that it does, and in
+    `slow_jobs` it is far behind. `consumers` is the number of its members in a group of Kafka."""
 
     name: str
     keeps: str
     missing: str
     command: Callable[[str, Place], list[str]]
-    jobs: Path | None = None
-    only: Sequence[str] = ()
+    jobs: Sequence[str] = USUAL_JOBS
+    slow_jobs: Sequence[str] = ()
+    is_ours: bool = False
     consumers: int = 1
     environment: Mapping[str, str] = field(default_factory=dict)
-
-    def does(self, job: str) -> bool:
-        """Whether the product has what the job takes."""
-        if self.only:
-            return job in self.only
-        return self.jobs is None or any(self.jobs.glob(f"{job}.*"))
 
 
 def esb(python: str = sys.executable) -> Product:
@@ -65,7 +66,7 @@ def esb(python: str = sys.executable) -> Product:
         (place.folder / "routes.toml").write_text(with_addresses(text, place))
         return [str(Path(python).parent / "esb"), "run"]
 
-    return Product("esb", "its outbox", "", command)
+    return Product("esb", "its outbox", "", command, is_ours=True)
 
 
 def esb_counting(python: str = sys.executable) -> Product:
@@ -77,7 +78,7 @@ def esb_counting(python: str = sys.executable) -> Product:
         table.write_text(table.read_text().replace(KEEP_PLACES[job], f'{KEEP_PLACES[job]}, keep = "undelivered"'))
         return started
 
-    return Product("esb keeping undelivered", "its outbox", "", command, only=list(KEEP_PLACES))
+    return Product("esb keeping undelivered", "its outbox", "", command, list(KEEP_PLACES), is_ours=True)
 
 
 def esb_with_workers(python: str = sys.executable) -> Product:
@@ -86,13 +87,39 @@ def esb_with_workers(python: str = sys.executable) -> Product:
     def command(job: str, place: Place) -> list[str]:
         return [*esb(python).command(job, place), "--workers", "2"]
 
-    return Product("esb with 2 workers", "its outbox", "", command, only=["from_kafka"], consumers=2)
+    return Product("esb with 2 workers", "its outbox", "", command, ["from_kafka"], is_ours=True, consumers=2)
+
+
+def esb_with_store(kept: int, cache: Path) -> Product:
+    """This bus with so many messages in its store at the start. It prunes none. `cache` is a folder for the store."""
+
+    def command(job: str, place: Place) -> list[str]:
+        started = esb().command(job, place)
+        table = place.folder / "routes.toml"
+        table.write_text(table.read_text().replace(RETAIN, LONG_RETAIN))
+        if kept:
+            copy_full_store(table, kept, cache)
+        return started
+
+    name = f"esb with {kept:,} kept" if kept else "esb with an empty store"
+    return Product(name, "its outbox", "", command, [FULL_STORE.name], is_ours=kept > 0)
+
+
+def bare_loop() -> Product:
+    """The floor of the MLLP jobs."""
+    command = [sys.executable, str(HERE / "bare_mllp.py")]
+    return Product("bare loop", "one SQLite table", "", lambda job, place: command, ["from_mllp", "from_mllp_one"])
+
+
+def jobs_with_files(folder: Path) -> list[str]:
+    return [name for name in USUAL_JOBS if any(folder.glob(f"{JOBS[name].routes}.*"))]
 
 
 def in_batches(product: Product, consumers: int) -> Product:
     """The product with code of our own that converts and sends a whole batch of records."""
     name = f"{product.name} in batches"
-    return replace(product, name=name, only=["from_kafka"], consumers=consumers, environment={"BATCHES": "1"})
+    batches = {"BATCHES": "1"}
+    return replace(product, name=name, jobs=["from_kafka"], slow_jobs=(), consumers=consumers, environment=batches)
 
 
 def with_addresses(table: str, place: Place) -> str:
@@ -125,7 +152,8 @@ def camel(which: Callable[[str], str | None] = shutil.which) -> Product:
             job,
         ]
 
-    return Product("Camel", "the broker", " and ".join(absent), command, consumers=16)
+    slow_jobs = ["from_queue", "from_kafka", "from_file"]
+    return Product("Camel", "the broker", " and ".join(absent), command, slow_jobs=slow_jobs, consumers=16)
 
 
 def newest(folder: Path) -> float:
@@ -140,7 +168,8 @@ def bento(program: str = "", which: Callable[[str], str | None] = shutil.which) 
         return [str(found), "-c", str(HERE / "bento" / f"{job}.yaml")]
 
     missing = "" if found else program or "bento"
-    return Product("Bento", "the broker; over HTTP its SQLite buffer", missing, command, HERE / "bento")
+    keeps = "the broker; over HTTP its SQLite buffer"
+    return Product("Bento", keeps, missing, command, jobs_with_files(HERE / "bento"), slow_jobs=["from_http"])
 
 
 def faststream(python: str = "", lacks: Callable[[str], str] | None = None) -> Product:
@@ -150,8 +179,8 @@ def faststream(python: str = "", lacks: Callable[[str], str] | None = None) -> P
     def command(job: str, place: Place) -> list[str]:
         return [python, str(HERE / "faststream" / f"{job}.py")]
 
-    missing = (lacks or lacking)(python)
-    return Product("FastStream", "the broker", missing, command, HERE / "faststream", consumers=16)
+    missing, jobs = (lacks or lacking)(python), jobs_with_files(HERE / "faststream")
+    return Product("FastStream", "the broker", missing, command, jobs, slow_jobs=jobs, consumers=16)
 
 
 def lacking(python: str) -> str:
@@ -164,8 +193,9 @@ def lacking(python: str) -> str:
     return ", ".join(done.stdout.split()) if done.returncode == 0 else python
 
 
-def found(options: Mapping[str, str] = os.environ) -> list[Product]:
+def found(kept: int, cache: Path, options: Mapping[str, str] = os.environ) -> list[Product]:
     """All of them, esb first: PEERS_BENTO and PEERS_FASTSTREAM name a program and a Python that are not on the path."""
     java, python = camel(), faststream(options.get("PEERS_FASTSTREAM", ""))
     peers = [java, in_batches(java, 2), bento(options.get("PEERS_BENTO", "")), python, in_batches(python, 1)]
-    return [esb(), esb_counting(), esb_with_workers(), *peers]
+    stores = [esb_with_store(kept, cache), esb_with_store(0, cache)]
+    return [esb(), esb_counting(), esb_with_workers(), *stores, *peers, bare_loop()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import secrets
 import signal
@@ -13,23 +12,21 @@ from contextlib import asynccontextmanager, contextmanager, nullcontext, suppres
 from dataclasses import dataclass
 from pathlib import Path
 
-from esb_plugins.adapters.http.client import Client
-from jobs import SENDERS, Job, files
-from judge import Came, Verdict, judge
-from mllp_ends import Receiver, send
+from ends import Receiver, Request, Senders
+from jobs import Job, files
+from judge import Verdict, judge
 from products import Place, Product
 from queues import Queues, connected
-from support.bus_process import BusProcess, Peer, free_port
+from support.bus_process import BusProcess, free_port
 from support.servers.kafka import Kafka
 from support.servers.rabbit import Rabbit
 from topics import Topics
 
 Broker = Rabbit | Kafka
-CONNECTIONS = 64
-HEADERS = {"Content-Type": "application/json"}
-LOOK = 0.05
-"""Seconds between two looks at what came out."""
+MIN_PAUSE_S, MAX_PAUSE_S = 0.01, 0.5
+"""Between two counts of what came out. Counting costs the broker time, so it is frequent only near the end."""
 PATIENCE = 120.0
+"""Seconds without progress after which a run fails."""
 QUIET = 8.0
 """Seconds without anything new from a product that is at work again, after which what is missing is lost."""
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -37,13 +34,13 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 @dataclass(frozen=True)
 class Figures:
-    """Messages a second, microseconds of CPU a message (the product's, the broker's), the peak of its memory in MB, and
-    the seconds from its start to the first message."""
+    """Messages a second, microseconds of CPU a message (the product's, the broker's), the peak of each process in MB,
+    and the seconds from its start to the first message."""
 
     rate: float
     cpu: float
     broker_cpu: float
-    memory: float
+    memory: Sequence[float]
     first: float
 
 
@@ -70,10 +67,10 @@ def cpu_seconds(leader: int) -> float:
     return sum(int(fields[11]) + int(fields[12]) for _, fields in processes(leader)) / TICKS
 
 
-def peak_memory(leader: int) -> float:
-    """In MB."""
+def peak_memory(leader: int) -> list[float]:
+    """In MB, for each process, the largest first."""
     lines = (line for folder, _ in processes(leader) for line in (folder / "status").read_text().splitlines())
-    return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1024
+    return sorted((int(line.split()[1]) / 1024 for line in lines if line.startswith("VmHWM")), reverse=True)
 
 
 class Trial:
@@ -85,7 +82,7 @@ class Trial:
         place: Place,
         running_bus: BusProcess,
         queues: Queues | Topics,
-        sink: Peer | Receiver,
+        sink: Receiver,
         node: Broker,
     ) -> None:
         self.job = job
@@ -95,50 +92,33 @@ class Trial:
         self.queues = queues
         self._sink = sink
         self._node = node
-        self._numbers = itertools.count(1)
+        self.senders = Senders(job, place.port, self.owed)
 
-    async def offer(self, numbers: Sequence[int]) -> None:
+    async def offer(self, numbers: Sequence[int], *, stands_still: bool = False) -> None:
         """Lays them down where the product takes them: in the queue, in the folder."""
-        if self.job.source in ("queue", "kafka"):
-            await self.queues.fill("orders", [self.job.given(number) for number in numbers])
-        else:
-            for at, text in enumerate(files(numbers)):
-                part = self._place.folder / f"{numbers[0]}-{at:05}.part"
-                part.write_bytes(text)
-                part.rename(self._place.folder / "drop" / f"{numbers[0]:07}-{at:05}.csv")
+        bodies = files(numbers) if self.job.source == "file" else list(map(self.job.given, numbers))
+        with self._standing_still() if stands_still else nullcontext():
+            if self.job.source == "file":
+                for at, text in enumerate(bodies):
+                    part = self._place.folder / f"{numbers[0]}-{at:05}.part"
+                    part.write_bytes(text)
+                    part.rename(self._place.folder / "drop" / f"{numbers[0]:07}-{at:05}.csv")
+            else:
+                await self.queues.fill("orders", bodies)
         self.owed.update(numbers)
 
-    async def post(self, until: int, connections: int = CONNECTIONS) -> None:
-        """Posts until so many are owed. What was not answered with 2xx is not, and the next one goes in its place."""
-
-        async def keep_on(client: Client) -> None:
-            while len(self.owed) < until:
-                number = next(self._numbers)
-                try:
-                    url = f"http://127.0.0.1:{self._place.port}/orders"
-                    answer = await client.send("POST", url, HEADERS, self.job.given(number))
-                    taken = answer.status < 300
-                except Exception:
-                    taken = False
-                if taken:
-                    self.owed.add(number)
-                else:
-                    await asyncio.sleep(0.1)
-
-        async with Client() as client:
-            await asyncio.gather(*(keep_on(client) for _ in range(connections)))
-
-    async def send(self, until: int) -> None:
-        """Sends over the job's protocol until so many are owed."""
-        if self.job.source == "http":
-            await self.post(until)
-            return
-        numbers = range(len(self.owed) + 1, until + 1)
-        shares = (numbers[at::SENDERS] for at in range(SENDERS))
-        await asyncio.gather(*(send(self._place.port, share, self.job.given, self.owed) for share in shares))
+    async def send(self, requests: list[Request]) -> Mark:
+        """Sends over the job's protocol, and returns when all that is owed has come out."""
+        sending = asyncio.ensure_future(self.senders.send(requests))
+        try:
+            mark = await self.reached(len(self.owed) + len(requests))
+            await sending
+        finally:
+            sending.cancel()
+        return mark
 
     @contextmanager
-    def standing_still(self) -> Iterator[None]:
+    def _standing_still(self) -> Iterator[None]:
         """The product does nothing, so that what is laid down for it costs the figures nothing."""
         self._signal(signal.SIGSTOP)
         yield
@@ -159,20 +139,21 @@ class Trial:
 
     async def count(self) -> int:
         """Messages that have come out."""
-        if isinstance(self._sink, Receiver):
-            return len(self._sink.came)
-        if self.job.source == "http":
-            return self._sink.taken.total()
-        return await self.queues.count(*self.job.queues)
+        return self._sink.count() if self.job.senders else await self.queues.count(*self.job.queues)
 
     async def reached(self, count: int) -> Mark:
         """When so many have come out."""
-        ends = time.monotonic() + PATIENCE
+        began = changed = time.monotonic()
+        first = last = await self.count()
         while (came := await self.count()) < count:
+            now = time.monotonic()
+            if came != last:
+                last, changed = came, now
             assert self.running_bus.process is not None
-            if self.running_bus.process.poll() is not None or time.monotonic() > ends:
+            if self.running_bus.process.poll() is not None or now > changed + PATIENCE:
                 raise RuntimeError(f"{self.job.name}: {came} of {count} came out\n{self.running_bus.tail()}")
-            await asyncio.sleep(LOOK)
+            left_s = (now - began) * (count - came) / max(came - first, 1)
+            await asyncio.sleep(max(MIN_PAUSE_S, min(left_s / 3, (now - began) / 10, MAX_PAUSE_S)))
         return self.mark(came)
 
     def mark(self, count: int) -> Mark:
@@ -189,12 +170,7 @@ class Trial:
 
     async def verdict(self) -> Verdict:
         """What came out, held against what is owed."""
-        if isinstance(self._sink, Receiver):
-            came = self._sink.came
-        elif self.job.source == "http":
-            came = [Came("sink", name, body) for name, bodies in self._sink.bodies.items() for body in bodies]
-        else:
-            came = await self.queues.take(*self.job.queues)
+        came = self._sink.take() if self.job.senders else await self.queues.take(*self.job.queues)
         return judge(self.job, self.owed, came)
 
 
@@ -202,15 +178,13 @@ class Trial:
 async def trial(job: Job, product: Product, folder: Path, node: Broker) -> AsyncIterator[Trial]:
     """Everything is there and empty, and the product is not started yet. It is ended afterwards."""
     (folder / "drop").mkdir(parents=True)
-    peer = Receiver() if job.source == "mllp" else Peer()
     address, prefix = node.address if isinstance(node, Kafka) else node.url, f"{secrets.token_hex(4)}."
-    opening = nullcontext(Topics(node, prefix)) if isinstance(node, Kafka) else connected(address)
-    async with peer.serving() as sink, opening as queues:
+    opening = nullcontext(Topics(node, prefix)) if isinstance(node, Kafka) else connected(node.port)
+    async with Receiver(job).serving() as sink, opening as queues:
         await queues.fresh("orders", *job.queues)
-        path = "/orders" if job.source == "http" else ""
-        place = Place(folder, address, free_port(), sink.address + path, prefix)
+        place = Place(folder, address, free_port(), sink.address, prefix)
         environment = {**place.environment, **product.environment}
-        running_bus = BusProcess(folder, product.command(job.name, place), environment, fork=False)
+        running_bus = BusProcess(folder, product.command(job.routes, place), environment, fork=False)
         run = Trial(job, place, running_bus, queues, sink, node)
         try:
             yield run
@@ -225,13 +199,13 @@ async def measure(
     """The figures of the last `count` messages, after `warm` others."""
     async with trial(job, product, folder, node) as run:
         began = time.perf_counter()
-        if job.source in ("http", "mllp"):
+        if job.senders:
+            requests = run.senders.prepare(range(1, warm + count + 1))
+            began = time.perf_counter()
             run.running_bus.start()
-            await (run.post(1, connections=1) if job.source == "http" else run.send(1))
-            first = time.perf_counter()
-            await run.send(warm)
-            begins = await run.reached(len(run.owed))
-            await run.send(warm + count)
+            first = (await run.send(requests[:1])).at
+            begins = await run.send(requests[1:warm])
+            ends = await run.send(requests[warm:])
         else:
             if isinstance(run.queues, Topics):
                 run.running_bus.start()
@@ -243,10 +217,9 @@ async def measure(
                 run.running_bus.start()
             first = (await run.reached(1)).at
             await run.reached(warm)
-            with run.standing_still():
-                await run.offer(range(warm + 1, warm + count + 1))
+            await run.offer(range(warm + 1, warm + count + 1), stands_still=True)
             begins = run.mark(warm)
-        ends = await run.reached(len(run.owed))
+            ends = await run.reached(warm + count)
         assert run.running_bus.process is not None
         memory = peak_memory(run.running_bus.process.pid)
         made = ends.count - begins.count
@@ -257,14 +230,15 @@ async def measure(
             memory=memory,
             first=first - began,
         )
+        await run.reached(len(run.owed))
         return figures, await run.verdict()
 
 
 async def kill(job: Job, product: Product, folder: Path, node: Broker, count: int, kills: int) -> Verdict:
     """SIGKILL in the middle of the work, so many times, each with a start after it; then everything is counted."""
     async with trial(job, product, folder, node) as run:
-        if job.source in ("http", "mllp"):
-            posting = asyncio.ensure_future(run.send(count))
+        if job.senders:
+            posting = asyncio.ensure_future(run.senders.send(run.senders.prepare(range(1, count + 1))))
         else:
             posting = asyncio.ensure_future(run.offer(range(1, count + 1)))
             await posting

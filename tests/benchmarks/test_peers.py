@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import sqlite3
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.bus_process import BusProcess, free_port
 from support.paths import ROOT
+from support.waiting import until
 
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
@@ -107,7 +112,7 @@ def test_a_product_does_the_jobs_that_it_has_a_file_for() -> None:
     from products import faststream
 
     product = faststream("python3", lambda python: "")
-    assert (product.does("from_queue"), product.does("from_file")) == (True, False)
+    assert product.jobs == ["from_queue", "from_kafka", "from_http"]
 
 
 @dataclass
@@ -115,7 +120,7 @@ class Measured:
     rate: float
     cpu: float = 100.0
     broker_cpu: float = 50.0
-    memory: float = 80.0
+    memory: tuple[float, ...] = (80.0,)
     first: float = 1.0
 
 
@@ -127,13 +132,16 @@ class Killed:
 
 
 def test_the_table_has_the_losses_beside_the_rate_and_the_ratio_within_each_run() -> None:
-    from table import Result, table
+    from table import Result, ratios, table
 
-    ours = Result("from_queue", "esb", "its outbox", [Measured(1000), Measured(100), Measured(1000)], Killed(0, 7))
-    other = Result("from_queue", "Other", "hope", [Measured(500), Measured(200), Measured(600)], Killed(3, 5, 2))
+    own = [Measured(1000, memory=(90, 70)), Measured(100, memory=(80, 75)), Measured(1200, memory=(85, 60))]
+    ours = Result("from_queue", "esb", "its outbox", own, Killed(0, 7), is_ours=True)
+    other = Result("from_queue", "Other", "hope", [Measured(500), Measured(200), Measured(800)], Killed(3, 5, 2))
     lines = table([ours, other]).splitlines()
-    assert lines[2] == "| from_queue | esb | its outbox | 0 | 7 | 1,000 | 1.00 | 100 us | 50 us | 80 MB | 1.0 s |"
-    assert lines[3].startswith("| from_queue | Other | hope | 3 | 5 (2 under new ids) | 500 | 0.60 |")
+    assert lines[2] == "| from_queue | esb | its outbox | 0 | 7 | 1,000 | 100 us | 50 us | 90 + 75 MB | 1.0 s |"
+    assert lines[3].startswith("| from_queue | Other | hope | 3 | 5 (2 under new ids) | 500 |")
+    elsewhere = Result("from_file", "Other", "hope", own, None)
+    assert ratios([ours, other, elsewhere]).splitlines()[2:] == ["| from_queue | esb | 1.50 of Other | 0.50 to 2.00 |"]
 
 
 def test_a_run_without_kills_claims_no_figure_for_losses() -> None:
@@ -155,3 +163,36 @@ def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_th
     assert not {"5672", "8080", "9090", "9092"} & set(text.replace("/", ":").replace('"', ":").split(":"))
     (tmp_path / "routes.toml").write_text(text)
     load(tmp_path / "routes.toml", load_plugins())
+
+
+@pytest.mark.slow
+def test_a_full_store_has_its_messages_delivered_and_kept(tmp_path: Path) -> None:
+    from products import LONG_RETAIN, Place, esb_with_store
+
+    (tmp_path / "run").mkdir()
+    esb_with_store(30, tmp_path).command("from_queue", Place(tmp_path / "run", "amqp://127.0.0.1:1/", 2, ""))
+    assert LONG_RETAIN in (tmp_path / "run" / "routes.toml").read_text()
+    with closing(sqlite3.connect(tmp_path / "run" / "var" / "esb.db")) as db:
+        assert db.execute("SELECT state, count(*) FROM message GROUP BY state").fetchall() == [("done", 30)]
+
+
+@pytest.mark.slow
+async def test_the_bare_loop_makes_what_the_job_expects(tmp_path: Path) -> None:
+    from ends import Receiver, Senders
+    from jobs import FROM_MLLP
+    from judge import judge
+    from products import Place, bare_loop
+
+    owed: set[int] = set()
+    async with Receiver(FROM_MLLP).serving() as sink:
+        place = Place(tmp_path, "", free_port(), sink.address)
+        loop = BusProcess(tmp_path, bare_loop().command("from_mllp", place), place.environment, fork=False)
+        senders = Senders(FROM_MLLP, place.port, owed)
+        loop.start()
+        try:
+            await asyncio.wait_for(senders.send(senders.prepare(range(1, 101))), 60)
+            await until(lambda: sink.count() == 100)
+        finally:
+            loop.kill()
+    assert len(owed) == 100
+    assert judge(FROM_MLLP, owed, sink.take()).equal

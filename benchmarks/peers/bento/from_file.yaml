@@ -23,4 +23,4 @@ output:
     metadata: { exclude_prefixes: [""] }
     persistent: true
     mandatory: true
-    max_in_flight: 200
+    max_in_flight: 1000

@@ -6,7 +6,7 @@ input:
   amqp_0_9:
     urls: ["${BROKER}"]
     queue: orders
-    prefetch_count: 200
+    prefetch_count: 1000
 
 pipeline:
   processors:
@@ -30,4 +30,4 @@ output:
     metadata: { exclude_prefixes: [""] }
     persistent: true
     mandatory: true
-    max_in_flight: 200
+    max_in_flight: 1000

@@ -9,7 +9,9 @@ from faststream import AckPolicy, FastStream
 from faststream.rabbit import Channel, RabbitBroker, RabbitMessage, RabbitQueue
 from orders import encode, parse
 
-broker = RabbitBroker(os.environ["BROKER"], default_channel=Channel(prefetch_count=200), apply_types=False, logger=None)
+broker = RabbitBroker(
+    os.environ["BROKER"], default_channel=Channel(prefetch_count=1000), apply_types=False, logger=None
+)
 
 
 async def as_it_is(message: RabbitMessage) -> RabbitMessage:
