@@ -333,6 +333,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     limit: Rate | None = None
     burst: int | None = None
     concurrency: int = 8
+    has_default_concurrency: bool = False
     order_by: Template | None = None
     is_unordered: bool = False  # `order_by = "none"`
     has_default_order: bool = False  # `order_by` is `Component.order_by`
@@ -357,6 +358,11 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     acknowledged_within: Duration | None = None
     ask_first: AskFirst | None = None
     only_reads: bool = False
+
+    @property
+    def sends_all_ready(self) -> bool:
+        """Whether a worker takes all deliveries that are ready, so that `concurrency` counts workers."""
+        return "appends" in self.traits or ("confirms" in self.traits and self.has_default_concurrency)
 
     @property
     def question_wait(self) -> Duration:

@@ -35,6 +35,15 @@ class BrokerSession(ABC, Generic[Item]):
     async def acknowledge(self, items: Sequence[Item], /) -> None:
         """Confirms items that are on disk. Calls do not overlap."""
 
+    def size_of(self, item: Item, /) -> int:
+        """The bytes of an item. No `fetch` begins while the items that are not stored have 8 MB."""
+        return 0
+
+    @property
+    def max_batch(self) -> int | None:
+        """Lowers the `batch` of the consumer, where the broker's window changes during a session."""
+        return None
+
     async def fetch_unacknowledged(self, limit: int, /) -> Sequence[Item]:
         """The next items that an earlier session has left, where the broker does not send them again by itself. Is
         called before the first `fetch`, until it returns none, and each time after the items before are settled."""

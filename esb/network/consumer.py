@@ -29,6 +29,8 @@ MAX_BATCH: Final = 256
 """The default for the number of messages in one commit."""
 MAX_BATCHES: Final = 3
 """Batches in progress: one is planned, one is sent or waits, one is committed."""
+MAX_HELD_BYTES: Final = 8_000_000
+"""No `fetch` begins while the items that are not stored have this size."""
 
 
 class Consumer(Generic[Item]):
@@ -91,7 +93,8 @@ class _Flow(Generic[Item]):
         self._pipelined = accept if isinstance(accept, PipelinedAccept) else None
         self._context = context
         self._name = name
-        self._batch = batch
+        self._max_batch = batch
+        self._held_bytes = 0
         self._unread: deque[Item] = deque()
         self._commits: list[asyncio.Future[None]] = []
         self._waiting: list[tuple[Item, bool]] = []
@@ -132,9 +135,20 @@ class _Flow(Generic[Item]):
                 await asyncio.wait(self._commits)
             self._unread = deque(item for item in self._unread if not is_revoked(item))
             self._waiting = [entry for entry in self._waiting if not is_revoked(entry[0])]
+            self._held_bytes = self._size_of([*self._unread, *(item for item, _ in self._waiting)])
         finally:
             self._flushes -= 1
             self._changed.set()
+
+    @property
+    def _batch(self) -> int:
+        return min(self._max_batch, self._session.max_batch or self._max_batch)
+
+    def _size_of(self, items: Sequence[Item]) -> int:
+        return sum(map(self._session.size_of, items))
+
+    def _has_room(self) -> bool:
+        return len(self._unread) < self._batch and self._held_bytes < MAX_HELD_BYTES and not self._is_paused
 
     def _wake(self, _: object) -> None:
         self._changed.set()
@@ -143,12 +157,12 @@ class _Flow(Generic[Item]):
         return reader.done() or self._session.lost is not None
 
     async def _read(self) -> None:
-        """Fetches while less than a batch is unread."""
+        """Fetches while less than a batch is unread, and the items in memory are small enough."""
         while (items := await self._session.fetch_unacknowledged(self._batch)) and not self._is_ending:
             self._put(items)
             await self._until(lambda: not (self._unread or self._commits or self._waiting))
         while not self._is_ending:  # a library may swallow the cancellation
-            await self._until(lambda: len(self._unread) < self._batch and not self._is_paused)
+            await self._until(self._has_room)
             if items := await self._session.fetch(self._batch):
                 self._put(items)
             else:
@@ -156,6 +170,7 @@ class _Flow(Generic[Item]):
 
     def _put(self, items: Sequence[Item]) -> None:
         self._unread.extend(items)
+        self._held_bytes += self._size_of(items)
         self._changed.set()
 
     async def _until(self, is_true: Callable[[], bool]) -> None:
@@ -261,6 +276,7 @@ class _Flow(Generic[Item]):
         faults: list[Exception] = []
         for item, outcome in zip(items, outcomes, strict=True):
             if isinstance(outcome, MessageError) and self._session.can_refuse:
+                self._held_bytes -= self._session.size_of(item)
                 await self._session.refuse(item, outcome)
             elif isinstance(outcome, Exception):
                 self._waiting.append((item, False))
@@ -278,6 +294,7 @@ class _Flow(Generic[Item]):
             raise faults[0]
 
     async def _acknowledge(self, items: list[Item]) -> None:
+        self._held_bytes -= self._size_of(items)
         if items and self._session.lost is None:
             await self._session.acknowledge(items)
             self.has_stored = True

@@ -57,7 +57,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days",
-    "own names", "packed", "internal", "login", "appends", "delimited", "record", "waits", "callers",
+    "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "reply headers", "pages",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
@@ -77,6 +77,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "
     "`deliver_pipelined` gets all that are ready, whatever the `concurrency`",
+    "confirms": "trusted targets: like `appends`, unless the target has a `concurrency` of its own",
     "internal": "targets: uses only the store of the bus, so tests run it in place of a double",
     "delimited": "codecs: reads lines of cells, with the options and defaults of `csv`, so the page shows a bad row as "
     "fields",

@@ -119,6 +119,23 @@ async def test_little_is_fetched_while_the_bus_is_full():
     assert stored(accept) == list(range(100))
 
 
+@pytest.mark.parametrize("kind", [FakeAccept, Pipelined])
+async def test_nothing_is_fetched_while_large_items_are_not_stored(kind):
+    class Large(Broker):
+        def size_of(self, item):
+            return consumer.MAX_HELD_BYTES // 4
+
+        async def fetch(self, limit):
+            held.append(20 - len(self.items) - len(self.acknowledged))
+            return await super().fetch(1)
+
+    held = []
+    broker, accept = Large(*range(20)), kind([None, busy(), busy()])
+    async with running(broker.source, accept):
+        await until(lambda: len(broker.acknowledged) == 20)
+    assert max(held) == 3
+
+
 async def test_items_that_an_earlier_session_left_come_first_and_once():
     broker, accept = Broker(10, left=range(6)), FakeAccept([busy()] * 4)
     async with running(broker.source, accept):

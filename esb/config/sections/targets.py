@@ -67,6 +67,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         limit=None if rate is None else rate[0],
         burst=None if rate is None else rate[1],
         concurrency=concurrency or _default_concurrency(found.component),
+        has_default_concurrency=concurrency is None,
         order_by=None if is_unordered else default_order or context.read_template(section, place, "order_by"),
         is_unordered=is_unordered,
         has_default_order=default_order is not None,

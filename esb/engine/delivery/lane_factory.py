@@ -63,7 +63,7 @@ def make_lane(
         grouping = PipelinedDeliveries(
             queue, sender, connection, builder, concurrency=spec.concurrency, needs_wrapper=wrapper.applies_to,
             must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
-            appends="appends" in spec.traits and not policy.recorded_begins(),  # a crash would park all of them
+            appends=spec.sends_all_ready and not policy.recorded_begins(),  # a crash would park all of them
         )  # fmt: skip
     if spec.batch is not None and not spec.members:
         results = BatchResults(spec.batch, services)
@@ -85,4 +85,4 @@ def _may_pipeline(spec: TargetSpec, context: LaneContext) -> bool:
     """Whether the deliveries of a target may be pipelined: no limit or group needs them one by one."""
     if not spec.component.trusted or spec.members or spec.limit is not None:
         return False
-    return "appends" in spec.traits or (isinstance(context.limits, LocalLimits) and spec.concurrency >= MIN_CONCURRENCY)
+    return spec.sends_all_ready or (isinstance(context.limits, LocalLimits) and spec.concurrency >= MIN_CONCURRENCY)

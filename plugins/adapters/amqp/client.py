@@ -88,7 +88,7 @@ class Login(Struct, frozen=True):
 
 
 class ReceivedMessage(Struct, frozen=True):
-    """A message that was delivered from a queue."""
+    """A message that was delivered from a queue. `size` counts the bytes of its body and its properties."""
 
     tag: int
     redelivered: bool
@@ -96,6 +96,7 @@ class ReceivedMessage(Struct, frozen=True):
     routing_key: str
     properties: Properties
     body: bytes
+    size: int = 0
 
 
 OutgoingMessage = tuple[bytes, bytes, bytes, str]
@@ -133,7 +134,8 @@ class Client(asyncio.Protocol):
         self._content_method = b""
         self._last_address = (b"", "", "")
         self._properties = Properties()
-        self._missing_bytes = 0
+        self._missing_bytes = self._header_bytes = 0
+        self._is_reading = True
         self._body_frames: list[bytes] = []
         self._unconfirmed: dict[int, Confirms] = {}
         self._returned: set[int] = set()
@@ -177,6 +179,8 @@ class Client(asyncio.Protocol):
     async def close(self) -> None:
         """Closes the connection by the protocol, so that the broker has read everything that was written."""
         if self._is_open and not self.ended.done():
+            self.on_message = lambda _: None
+            self.set_reading(True)
             close_method = commands.Connection.Close(200, "closed", 0, 0)
             try:
                 async with asyncio.timeout(CLOSE_TIMEOUT_S):
@@ -225,6 +229,10 @@ class Client(asyncio.Protocol):
     async def call(self, method: Frame, reply_type: type[M]) -> M:
         """Sends a method on the channel and returns the reply. Only one call may be pending at a time."""
         return await self._request(frame.marshal(method, 1), reply_type)
+
+    def send(self, method: Frame) -> None:
+        """Sends a method that has no reply."""
+        self._write(frame.marshal(method, 1))
 
     async def _request(self, data: bytes, reply_type: type[M]) -> M:
         self._check_open()
@@ -279,7 +287,7 @@ class Client(asyncio.Protocol):
         self._write(_ACK_FRAME + _TAG_AND_FLAGS.pack(tag, multiple) + FRAME_END)
 
     def reject(self, tag: int) -> None:
-        self._write(frame.marshal(commands.Basic.Reject(tag, requeue=False), 1))
+        self.send(commands.Basic.Reject(tag, requeue=False))
 
     # The network
 
@@ -290,6 +298,15 @@ class Client(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._socket_closed.set()
         self._end(ConnectionEnded(str(error or "") or "the connection was lost"))
+
+    def set_reading(self, is_wanted: bool) -> None:
+        """While the socket is not read, heartbeats are still sent, but none is expected."""
+        if is_wanted != self._is_reading and self._transport is not None and not self.ended.done():
+            self._is_reading = is_wanted
+            if is_wanted:
+                self._transport.resume_reading()
+            else:
+                self._transport.pause_reading()
 
     def pause_writing(self) -> None:
         self._writable.clear()
@@ -316,7 +333,7 @@ class Client(asyncio.Protocol):
         broker."""
         if not self._beat_interval or self.ended.done():
             return
-        self._silent_beats += 1
+        self._silent_beats = self._silent_beats + 1 if self._is_reading else 0
         if self._silent_beats > MAX_SILENT_BEATS:
             self._abort(f"no heartbeat from the broker for {MAX_SILENT_BEATS * self._beat_interval:g} s")
             return
@@ -350,6 +367,7 @@ class Client(asyncio.Protocol):
                     self._on_method(payload)
             elif kind == HEADER:
                 self._missing_bytes, self._properties = parse_content_header(payload)
+                self._header_bytes = length
                 self._body_frames.clear()
                 if not self._missing_bytes:
                     self._on_content(b"")
@@ -360,6 +378,7 @@ class Client(asyncio.Protocol):
                     continue
                 if self._body_frames:
                     payload = b"".join((*self._body_frames, payload))
+                    self._body_frames.clear()
                 self._on_content(payload)
         self._unparsed = data[at:]
 
@@ -386,7 +405,8 @@ class Client(asyncio.Protocol):
             exchange, at = parse_short_string(address, 0)
             key, _ = parse_short_string(address, at)
             self._last_address = (address, exchange, key)
-        self.on_message(ReceivedMessage(tag, redelivered != 0, exchange, key, self._properties, body))
+        size = self._header_bytes + len(body)
+        self.on_message(ReceivedMessage(tag, redelivered != 0, exchange, key, self._properties, body, size))
 
     def _on_return(self) -> None:
         """Marks a published message as returned. The broker still confirms it afterwards; that confirm is no

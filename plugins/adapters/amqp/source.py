@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final, Literal, Protocol
 
@@ -18,8 +17,9 @@ from esb_plugins.adapters.amqp.connection import (
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.incoming import to_incoming
-from esb_plugins.adapters.amqp.methods import BindQueue, Consume, DeclareQueue
+from esb_plugins.adapters.amqp.methods import BindQueue, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
+from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, RecentSizes, Window
 from msgspec import Struct
 from msgspec.structs import replace
 from pamqp import commands
@@ -100,14 +100,14 @@ def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
     properties = message.properties
     headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
     fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}
-    return replace(message, tag=0, properties=replace(properties, headers=headers, fields=fields))
+    return replace(message, tag=0, size=0, properties=replace(properties, headers=headers, fields=fields))
 
 
 class QueueOptions(Protocol):
     @property
     def queue(self) -> str: ...
     @property
-    def prefetch(self) -> int: ...
+    def prefetch(self) -> int | None: ...
     @property
     def refused(self) -> Literal["keep", "reject"]: ...
     @property
@@ -122,15 +122,22 @@ class QueueSession(BrokerSession[ReceivedMessage]):
     can_refuse = True
 
     def __init__(
-        self, client: Client, options: QueueOptions, context: Context, unacknowledged: UnacknowledgedMessages
+        self,
+        client: Client,
+        options: QueueOptions,
+        context: Context,
+        unacknowledged: UnacknowledgedMessages,
+        sizes: RecentSizes,
     ) -> None:
         self._client = client
         self._options = options
         self._context = context
         self._unacknowledged = unacknowledged
+        self._sizes = sizes
+        self.window = Window(client, options.queue, options.prefetch, sizes)
         self._received: deque[ReceivedMessage] = deque()
+        self._received_bytes = 0
         self._changed = asyncio.Event()
-        self._open_tags: set[int] = set()
         self._refused = 0
         self._submitted_tag = 0
         client.on_message = self._receive
@@ -138,7 +145,23 @@ class QueueSession(BrokerSession[ReceivedMessage]):
 
     def _receive(self, message: ReceivedMessage) -> None:
         self._received.append(message)
+        self._received_bytes += message.size
         self._changed.set()
+        if self._received_bytes > WINDOW_BYTES:
+            self._limit_reading()
+
+    def _limit_reading(self) -> None:
+        """The prefetch was chosen for the sizes of earlier messages, and larger ones may follow."""
+        is_full = self._received_bytes > WINDOW_BYTES and len(self._received) >= MIN_PREFETCH
+        self._client.set_reading(not is_full or self._options.prefetch is not None)
+
+    @property
+    def max_batch(self) -> int:
+        """Half the prefetch, so that the broker sends the other half meanwhile."""
+        return max(1, self.window.prefetch // 2)
+
+    def size_of(self, message: ReceivedMessage, /) -> int:
+        return message.size
 
     @property
     def lost(self) -> Unavailable | None:
@@ -150,8 +173,13 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             await self._changed.wait()
         if (lost := self.lost) is not None:
             raise lost
-        messages = self._skip_stored([self._received.popleft() for _ in range(min(limit, len(self._received)))])
-        self._open_tags.update([message.tag for message in messages])
+        messages = [self._received.popleft() for _ in range(min(limit, len(self._received)))]
+        size = sum([message.size for message in messages])
+        self._sizes.add(len(messages), size)
+        self._received_bytes -= size
+        self._limit_reading()
+        messages = self._skip_stored(messages)
+        self.window.open_tags.update([message.tag for message in messages])
         return messages
 
     def _skip_stored(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
@@ -184,20 +212,19 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return not self._context.accepted_format().has_own_reader if chosen is None else chosen
 
     async def acknowledge(self, messages: Sequence[ReceivedMessage], /) -> None:
-        tags = [message.tag for message in messages]
-        self._open_tags.difference_update(tags)
-        acknowledge(self._client, tags, self._open_tags)
+        self.window.acknowledge(messages)
 
     async def refuse(self, message: ReceivedMessage, error: MessageError, /) -> None:
         queue, reason = f"queue {self._options.queue}", f"{error.code} {error}"
         if self._options.refused == "reject":
             self._context.logger("amqp").warning("a message of %s is rejected: %s", queue, reason)
             self._client.reject(message.tag)
-            self._open_tags.discard(message.tag)
+            self.window.open_tags.discard(message.tag)
             return
         self._refused += 1
+        self.window.is_fixed = True  # it cannot be filled with stored messages any more
         problem = f"{queue}: {self._refused} refused and not acknowledged, the last one: {reason}"
-        if self._refused < self._options.prefetch:
+        if self._refused < self.window.prefetch:
             self._context.health("degraded", problem)
         else:
             self._context.health("down", f"{problem}; no others come while these are here (prefetch)")
@@ -210,16 +237,6 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         for message in filter(is_at_risk, messages):
             if await store(self.to_incoming(message)):
                 self._unacknowledged.add(message)
-
-
-def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) -> None:
-    """Acknowledges the stored tags: with one `multiple` up to the first tag that is not stored, then one by one."""
-    first = min(others, default=sys.maxsize)
-    whole = [tag for tag in stored if tag < first]
-    if whole:
-        client.acknowledge(whole[-1], multiple=True)
-    for tag in stored[len(whole) :]:
-        client.acknowledge(tag)
 
 
 class LagOptions(ConnectionOptions, Protocol):
@@ -244,7 +261,8 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     queue: str
     user: str = "guest"
     password: Secret | None = None
-    prefetch: int = 100
+    prefetch: int | None = None
+    """By default it follows the sizes of the messages."""
     refused: Literal["keep", "reject"] = "keep"
     """The handling of a message that the route rejects permanently. `keep` leaves it in the queue, unacknowledged, and
     quarantines it before a quorum queue could delete it. `reject` sends it to the queue's dead letter exchange, or
@@ -263,24 +281,28 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Queue:
-    """Opens the sessions of a source, and remembers over them which messages are stored but not acknowledged."""
+    """Opens the sessions of a source, and remembers over them the sizes of its messages, and which are stored but not
+    acknowledged."""
 
     def __init__(self, options: AmqpSource, context: Context) -> None:
         self._options = options
         self._context = context
         self._unacknowledged = UnacknowledgedMessages()
+        self._sizes = RecentSizes()
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[QueueSession]:
         options = self._options
         create = options.declare and await self._is_queue_missing()
         async with open_client(options, self._context) as client:
-            session = QueueSession(client, options, self._context, self._unacknowledged)
+            session = QueueSession(client, options, self._context, self._unacknowledged, self._sizes)
             async with translate_setup_errors(f"queue {options.queue} at {options.url}", self._context):
-                await client.call(commands.Basic.Qos(0, options.prefetch, False), commands.Basic.QosOk)
                 await self._declare(client, create=create)
-                await client.call(Consume(queue=options.queue), commands.Basic.ConsumeOk)
-            yield session
+                await session.window.consume()
+            try:
+                yield session
+            finally:
+                await session.window.close()
 
     async def _is_queue_missing(self) -> bool:
         """Asks on a connection of its own, because a negative reply ends the connection."""
@@ -305,9 +327,7 @@ class Queue:
 
 
 def make_consumer(options: AmqpSource, context: Context) -> Consumer[ReceivedMessage]:
-    """A batch is half the prefetch, so that the broker sends the other half meanwhile."""
-    batch = min(MAX_BATCH, max(1, options.prefetch // 2))
-    return Consumer(context, Queue(options, context).connect, f"queue {options.queue}", batch)
+    return Consumer(context, Queue(options, context).connect, f"queue {options.queue}", MAX_BATCH)
 
 
 def check_options(options: AmqpSource) -> None:
@@ -315,7 +335,7 @@ def check_options(options: AmqpSource) -> None:
     check_address(options)
     names = [("queue", options.queue), ("exchange", options.exchange)]
     check_short_strings([*names, *(("bindings", key) for key in options.bindings)])
-    if not 1 <= options.prefetch <= 65_535:
+    if options.prefetch is not None and not 1 <= options.prefetch <= 65_535:
         raise OptionError("prefetch", f"is {options.prefetch}", "it is 1 to 65535", code="E242")
     if options.bindings and not (options.declare and options.exchange):
         hint = 'write declare = true and exchange = "NAME" beside it'
@@ -360,6 +380,6 @@ SOURCE = Component(
         login="broker",
         source_peer=source_peer,
     ),
-    source_id_lifetime=lambda options: 6 * 3600.0 if options.prefetch <= 10_000 else None,
+    source_id_lifetime=lambda options: 6 * 3600.0 if (options.prefetch or 0) <= 10_000 else None,
     example='from = { amqp = "amqp://mq.example.org:5672/shop", queue = "orders" }',
 )

@@ -360,6 +360,7 @@ TARGET = Component(
     responds=lambda options: "no",
     open=_open,
     trusted=True,
+    traits=lambda options: ["confirms"],
     check=check_options,
     probe=_probe,
     sample=Sample(

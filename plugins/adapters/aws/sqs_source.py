@@ -49,6 +49,9 @@ class SqsSession(BrokerSession[SqsMessage]):
     def to_incoming(self, item: SqsMessage, /) -> Incoming:
         return self._convert(self._leases.queue.name, item)
 
+    def size_of(self, item: SqsMessage, /) -> int:
+        return len(item.get("Body", ""))
+
     async def acknowledge(self, items: Sequence[SqsMessage], /) -> None:
         await self._leases.delete(items)
 

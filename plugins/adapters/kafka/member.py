@@ -143,6 +143,9 @@ class Member(BrokerSession[Message]):
         partition = self._owned[item.partition()]
         return to_incoming(item, self._options.topic, partition.name, partition.id_prefix)
 
+    def size_of(self, item: Message, /) -> int:
+        return len(item)
+
     async def acknowledge(self, items: Sequence[Message], /) -> None:
         """Only notes the offsets. They are committed between two polls."""
         for number, last in {item.partition(): item for item in items}.items():

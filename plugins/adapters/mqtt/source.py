@@ -200,6 +200,9 @@ class Session(BrokerSession[Item]):
         await self.acknowledge([item for item in items if item.source_id is None])
         return [item for item in items if item.source_id is not None]
 
+    def size_of(self, item: Item, /) -> int:
+        return len(item.message.body)
+
     def to_incoming(self, item: Item, /) -> Incoming:
         return to_incoming(item.message, item.source_id or "", self._doubt(item.message))
 

@@ -236,6 +236,9 @@ class StompSession(BrokerSession[Frame]):
         self._wait = reason
         self._report()
 
+    def size_of(self, item: Frame, /) -> int:
+        return len(item.body)
+
     def to_incoming(self, item: Frame, /) -> Incoming:
         """A message of another esb is known by its delivery id, so that a repeated send is a duplicate too."""
         headers, digest = item.headers, hashlib.sha256(item.body).digest()

@@ -8,7 +8,8 @@ from contextlib import nullcontext
 import pytest
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.properties import Properties
-from esb_plugins.adapters.amqp.source import SOURCE, QueueSession, UnacknowledgedMessages, acknowledge
+from esb_plugins.adapters.amqp.source import SOURCE, QueueSession, UnacknowledgedMessages
+from esb_plugins.adapters.amqp.window import RecentSizes, acknowledge
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.waiting import until
 
@@ -22,6 +23,9 @@ class Client:
     def __init__(self) -> None:
         self.acknowledged: list[tuple[int, bool]] = []
         self.ended: asyncio.Future[None] = asyncio.Future()
+
+    def set_reading(self, is_wanted: bool) -> None:
+        assert is_wanted
 
     def acknowledge(self, tag: int, *, multiple: bool = False) -> None:
         self.acknowledged.append((tag, multiple))
@@ -55,7 +59,8 @@ FATES = {
 async def test_a_message_that_is_not_stored_is_never_acknowledged_with_its_neighbours_r24(case: str) -> None:
     client = Client()
     context = make_context(FakeServices())
-    session = QueueSession(client, options_of(SOURCE, url="amqp://mq/", queue="q"), context, UnacknowledgedMessages())
+    options = options_of(SOURCE, url="amqp://mq/", queue="q")
+    session = QueueSession(client, options, context, UnacknowledgedMessages(), RecentSizes())
     for tag in (1, 2, 3):
         client.on_message(ReceivedMessage(tag, False, "", "q", Properties(), b"%d" % tag))
     source = Consumer(context, lambda: nullcontext(session), "queue q")

@@ -1,0 +1,135 @@
+"""The window of the source `amqp`: the messages that the broker may send before they are acknowledged."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Final
+
+from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
+from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
+from pamqp import commands
+
+WINDOW_BYTES: Final = 8_000_000
+MIN_PREFETCH, FIRST_PREFETCH, MAX_PREFETCH = 2, 100, 1000
+RESIZE_INTERVAL_S = 5.0
+"""The pause after each attempt to change the prefetch."""
+HOLD_TIMEOUT_S = 2.0
+"""Acknowledgements that are held back are sent when no message was stored for this long."""
+
+
+class RecentSizes:
+    """The mean size of the last messages of a queue: about a thousand, or fewer large ones."""
+
+    def __init__(self) -> None:
+        self._count = self._bytes = 0.0
+
+    def add(self, count: int, size: int) -> None:
+        if self._count > MAX_PREFETCH or self._bytes > 2 * WINDOW_BYTES:
+            self._count, self._bytes = self._count / 2, self._bytes / 2
+        self._count += count
+        self._bytes += size
+
+    @property
+    def fitting_prefetch(self) -> int:
+        """So many of these messages fill WINDOW_BYTES. A few small messages say too little."""
+        if self._count < FIRST_PREFETCH and self._bytes < WINDOW_BYTES:
+            return FIRST_PREFETCH
+        return max(MIN_PREFETCH, min(MAX_PREFETCH, int(WINDOW_BYTES * self._count / max(self._bytes, 1))))
+
+
+def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -> int:
+    """The next prefetch. It changes only while the `ready` messages of the queue can fill the window at once.
+
+    Beside other consumers it only returns to FIRST_PREFETCH. They get their share then, and a queue with a single
+    active consumer is not handed to another one."""
+    if ready < current:
+        return current
+    return fitting if consumers == 1 else min(FIRST_PREFETCH, max(fitting, current))
+
+
+def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) -> None:
+    """Acknowledges the stored tags: with one `multiple` up to the first tag that is not stored, then one by one."""
+    first = min(others, default=sys.maxsize)
+    whole = [tag for tag in stored if tag < first]
+    if whole:
+        client.acknowledge(whole[-1], multiple=True)
+    for tag in stored[len(whole) :]:
+        client.acknowledge(tag)
+
+
+class Window:
+    """The consumer of one connection. Without a `fixed` prefetch it follows the sizes of the messages.
+
+    RabbitMQ has no limit in bytes, and a consumer keeps its prefetch, so a new consumer takes its place. That happens
+    when a whole window is stored and not yet acknowledged: a message that was still on its way to the old consumer
+    could return to the queue, and lose its order. `open_tags` were fetched, and are neither stored nor rejected."""
+
+    def __init__(self, client: Client, queue: str, fixed: int | None, sizes: RecentSizes) -> None:
+        self.prefetch = fixed or min(FIRST_PREFETCH, sizes.fitting_prefetch)
+        self.is_fixed = fixed is not None
+        self.open_tags: set[int] = set()
+        self._client = client
+        self._queue = queue
+        self._sizes = sizes
+        self._consumer_tag = ""
+        self._stored_tags: list[int] = []
+        self._has_stored = asyncio.Event()
+        self._is_holding = False
+        self._resizing: asyncio.Task[None] | None = None
+
+    async def consume(self) -> None:
+        """Starts a consumer, and then cancels the one before: a queue may be deleted with its last consumer. Raises
+        ConnectionEnded."""
+        await self._client.call(commands.Basic.Qos(0, self.prefetch, False), commands.Basic.QosOk)
+        started = await self._client.call(Consume(queue=self._queue), commands.Basic.ConsumeOk)
+        if self._consumer_tag:
+            self._client.send(commands.Basic.Cancel(self._consumer_tag, nowait=True))
+        self._consumer_tag = started.consumer_tag or ""
+
+    def acknowledge(self, messages: Sequence[ReceivedMessage]) -> None:
+        tags = [message.tag for message in messages]
+        self.open_tags.difference_update(tags)
+        self._stored_tags += tags
+        self._has_stored.set()
+        if not self._is_holding:
+            self._release()
+        if "x-stream-offset" in messages[0].properties.headers:
+            self.is_fixed = True  # a new consumer of a stream would begin at its end
+        is_fitting = self.prefetch / 2 < self._sizes.fitting_prefetch < self.prefetch * 2
+        if not (self.is_fixed or is_fitting) and (self._resizing is None or self._resizing.done()):
+            self._resizing = asyncio.create_task(self._resize())
+
+    async def close(self) -> None:
+        self._release()
+        if self._resizing is not None:
+            self._resizing.cancel()
+            await asyncio.wait([self._resizing])
+
+    def _release(self) -> None:
+        acknowledge(self._client, self._stored_tags, self.open_tags)
+        self._stored_tags, self._is_holding = [], False
+
+    async def _resize(self) -> None:
+        with suppress(ConnectionEnded, TimeoutError):  # the session reports the end of its connection
+            queue = await self._client.call(DeclareQueue(queue=self._queue, passive=True), commands.Queue.DeclareOk)
+            ready, consumers = queue.message_count or 0, queue.consumer_count or 0
+            wanted = choose_prefetch(self.prefetch, self._sizes.fitting_prefetch, ready=ready, consumers=consumers)
+            if wanted != self.prefetch and not self.is_fixed:
+                await self._replace_consumer(wanted)
+        await asyncio.sleep(RESIZE_INTERVAL_S)
+
+    async def _replace_consumer(self, prefetch: int) -> None:
+        """Raises TimeoutError when the window does not fill, and ConnectionEnded."""
+        self._is_holding = True
+        try:
+            while len(self._stored_tags) < self.prefetch:
+                self._has_stored.clear()
+                async with asyncio.timeout(HOLD_TIMEOUT_S):
+                    await self._has_stored.wait()
+            self.prefetch = prefetch
+            await self.consume()
+        finally:
+            self._release()

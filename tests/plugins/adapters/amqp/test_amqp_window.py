@@ -1,0 +1,129 @@
+"""The window of the amqp source follows the sizes of its messages."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+from uuid import uuid4
+
+import aio_pika
+import pytest
+from esb_plugins.adapters.amqp import source, window
+from esb_plugins.adapters.amqp.window import RecentSizes, choose_prefetch
+from support.amqp_bus import channel, waiting
+from support.plugin_context import FakeServices, make_context, options_of
+from support.waiting import until
+
+KINDS = {
+    "classic": {},
+    "quorum": {"arguments": {"x-queue-type": "quorum"}},
+    "single active consumer": {"arguments": {"x-queue-type": "quorum", "x-single-active-consumer": True}},
+    "deleted with its last consumer": {"auto_delete": True},
+}
+
+
+@pytest.mark.parametrize(
+    ("batches", "prefetch"),
+    [
+        ([], 100),
+        ([(3, 10)], 100),
+        ([(100, 0)], 1000),
+        ([(100, 2000)], 1000),
+        ([(100, 200_000)], 40),
+        ([(2, 5_000_000)], 2),
+        ([(250, 2000)] * 40 + [(2, 5_000_000)] * 30, 2),
+        ([(2, 5_000_000)] * 30 + [(250, 2000)] * 20, 1000),
+    ],
+)
+def test_the_fitting_prefetch_is_that_of_the_last_messages(batches, prefetch):
+    sizes = RecentSizes()
+    for count, size in batches:
+        sizes.add(count, count * size)
+    assert sizes.fitting_prefetch == prefetch
+
+
+@pytest.mark.parametrize(
+    ("current", "fitting", "ready", "consumers", "chosen"),
+    [(100, 1000, 99, 1, 100), (100, 1000, 100, 1, 1000), (1000, 2, 5000, 1, 2), (100, 1000, 5000, 2, 100),
+     (100, 2, 5000, 2, 100), (1000, 2, 5000, 2, 100), (2, 1000, 5000, 2, 100)],
+)  # fmt: skip
+def test_only_a_lone_consumer_with_a_backlog_follows_the_sizes(current, fitting, ready, consumers, chosen):
+    assert choose_prefetch(current, fitting, ready=ready, consumers=consumers) == chosen
+
+
+@asynccontextmanager
+async def filled(broker, bodies, kind="classic", query="", **options):
+    name = f"q{uuid4().hex[:10]}"
+    async with channel(broker) as made:
+        await made.declare_queue(name, durable=True, **KINDS[kind])
+        await asyncio.gather(*(made.default_exchange.publish(aio_pika.Message(body), name) for body in bodies))
+        given = options_of(source.SOURCE, url=f"amqp://127.0.0.1:{broker.port}/{query}", queue=name, **options)
+        yield name, source.Queue(given, make_context(FakeServices()))
+        await made.queue_delete(name)
+
+
+async def take(session, count):
+    """The bodies of so many messages, and each prefetch that the session had."""
+    bodies, prefetches = [], []
+    while len(bodies) < count:
+        messages = await session.fetch(min(session.max_batch, count - len(bodies)))
+        assert not any(message.redelivered for message in messages)
+        await session.acknowledge(messages)
+        bodies += [message.body for message in messages]
+        prefetches.append(session.window.prefetch)
+    return bodies, list(dict.fromkeys(prefetches))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+async def test_small_messages_widen_the_window_and_come_once_in_their_order(broker, kind, monkeypatch):
+    monkeypatch.setattr(window, "FIRST_PREFETCH", 10)
+    monkeypatch.setattr(window, "MAX_PREFETCH", 50)
+    bodies = [b"%d" % number for number in range(200)]
+    async with filled(broker, bodies, kind) as (name, queue), queue.connect() as session:
+        assert await take(session, 140) == (bodies[:140], [10, 50])
+
+        async def has_one_window():
+            return await waiting(broker, name) == 10
+
+        await until(has_one_window)
+        assert (await take(session, 60))[0] == bodies[140:]
+
+
+@pytest.mark.slow
+async def test_a_given_prefetch_stays(broker):
+    bodies = [b"%d" % number for number in range(200)]
+    async with filled(broker, bodies, prefetch=10) as (_, queue), queue.connect() as session:
+        assert await take(session, 200) == (bodies, [10])
+
+
+@pytest.mark.slow
+async def test_large_messages_stay_in_the_socket_and_narrow_the_window(broker, monkeypatch):
+    monkeypatch.setattr(window, "FIRST_PREFETCH", 20)
+    monkeypatch.setattr(window, "WINDOW_BYTES", 300_000)
+    monkeypatch.setattr(source, "WINDOW_BYTES", 300_000)
+    bodies = [b"%d" % number + bytes(200_000) for number in range(80)]
+    async with filled(broker, bodies, "quorum") as (name, queue):
+        async with queue.connect() as session:
+
+            async def has_sent_the_window():
+                return await waiting(broker, name) == 60
+
+            await until(has_sent_the_window)
+            first = await session.fetch(100)
+            assert len(first) < 20
+            await session.acknowledge(first)
+            assert await take(session, 80 - len(first)) == (bodies[len(first) :], [20, 2])
+        async with queue.connect() as session:
+            assert session.window.prefetch == 2
+        assert await waiting(broker, name) == 0
+
+
+@pytest.mark.slow
+async def test_held_acknowledgements_are_sent_when_the_window_does_not_fill(broker, monkeypatch):
+    monkeypatch.setattr(window, "FIRST_PREFETCH", 10)
+    monkeypatch.setattr(window, "HOLD_TIMEOUT_S", 0.05)
+    bodies = [b"%d" % number for number in range(100)]
+    async with filled(broker, bodies) as (_, queue), queue.connect() as session:
+        await session.fetch(1)  # it is never stored
+        assert await take(session, 99) == (bodies[1:], [10])
