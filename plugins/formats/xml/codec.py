@@ -88,7 +88,7 @@ class XmlCodec:
         INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
             tree = self._memory(body).read_tree()
-            return Decoded(tree, memory=self._memory(body), plain=True)
+            return Decoded(tree, memory=self._memory(body).with_tree(tree), plain=True)
         if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
             try:
                 tree = self._simple_reader.document(body)
@@ -96,7 +96,8 @@ class XmlCodec:
             except NotSimple:
                 pass
         root = self._parser.parse(body)
-        return Decoded(self._reader.document(root), memory=self._memory(body, root), plain=True)
+        tree = self._reader.document(root)
+        return Decoded(tree, memory=self._memory(body, root).with_tree(tree), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The content of one part, which is an element, without the name of the element."""
@@ -142,4 +143,4 @@ class XmlCodec:
         """Describes the document that this thread has just read."""
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""
-        return ParsedDocument(raw, self._parser, self._reader, part, root, interleaved)
+        return ParsedDocument(raw, self._parser, self._reader, part, root, interleaved, self._simple_reader)

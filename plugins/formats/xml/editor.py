@@ -13,9 +13,20 @@ from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES, NeedsWholeDocument, read_in_chunks
 from esb_plugins.formats.xml.options import Loss
 from esb_plugins.formats.xml.origin import LOSSES, Origin, detect_losses
-from esb_plugins.formats.xml.parser import Element, Parser, detect_encoding, prolog_end
-from esb_plugins.formats.xml.patch import CannotPatch, Patch, is_same
+from esb_plugins.formats.xml.parser import (
+    SHARED_PARSER_MAX_BYTES,
+    WHITESPACE,
+    Element,
+    Parser,
+    detect_encoding,
+    parser_options,
+    prolog_end,
+    to_utf8,
+)
+from esb_plugins.formats.xml.patch import CannotPatch, Patch, exact_form, is_same
 from esb_plugins.formats.xml.reader import TEXT_KEY, TYPE_TAG, Reader, restore_types
+from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
+from esb_plugins.formats.xml.splice import Splice
 from esb_plugins.formats.xml.tree_keys import TreeKeys
 from esb_plugins.formats.xml.writer import Writer, encode_text
 from esb_plugins.formats.xml.written_names import encoding_label
@@ -23,7 +34,7 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import EncodeError
+from esb import EncodeError, split_doctype
 
 MAX_TAGS: Final = 200_000
 """A document with more tags keeps the spelling of lxml: the comparison would take seconds."""
@@ -87,6 +98,8 @@ def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -
     `keep_null`: null is written as an element, so that it has attributes too. Raises EncodeError for a list of single
     values when it is not known which value belongs to which element.
     """
+    if old is new:
+        return new
     if isinstance(old, list) or isinstance(new, (list, tuple)):
         return _keep_in_list(_as_list(old), new, place, keep_null)
     if not isinstance(old, Mapping):
@@ -138,7 +151,8 @@ class ParsedDocument(Struct, frozen=True):
 
     `is_part`: the tree is the content of the root without its name. `root` is the parsed root of a small document,
     which the check of a contract in XSD uses. It must not be changed. `interleaved` names an element that comes again
-    after another, so that the tree lacks their order.
+    after another, so that the tree lacks their order. `tree` is the tree that was read, where reading it again would be
+    slow. It is valid only while it has its `fingerprint`: a plugin may change it in place.
     """
 
     raw: bytes
@@ -147,14 +161,32 @@ class ParsedDocument(Struct, frozen=True):
     is_part: bool = False
     root: Element | None = None
     interleaved: str = ""
+    simple_reader: SimpleReader | None = None
+    tree: Any = None
+    fingerprint: int = 0
+
+    def with_tree(self, tree: Any) -> ParsedDocument:
+        """The same document, which knows the tree that has just been read from it."""
+        form = exact_form(tree)
+        return self if form is None else replace(self, tree=tree, fingerprint=hash(form))
+
+    def utf8(self) -> bytes:
+        """The original document as the parser has got it."""
+        return split_doctype(to_utf8(self.raw, self.parser.encoding))[1]
 
     def root_text(self) -> str:
         """The original document from its root element on."""
-        document = self.parser.checked_utf8(self.raw)
+        document = self.utf8()
         return document[prolog_end(document) :].decode()
 
     def read_tree(self) -> Any:
         """The original tree, without any changes."""
+        if self.tree is not None and hash(exact_form(self.tree)) == self.fingerprint:
+            return self.tree
+        is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
+        if self.simple_reader is not None and self.root is None and is_small and not self.is_part:
+            with suppress(NotSimple):
+                return self.simple_reader.document(self.raw)
         if len(self.raw) > LARGE_BYTES and isinstance(self.reader, Reader) and not self.is_part:
             with suppress(NeedsWholeDocument):
                 return read_in_chunks(self.parser.checked_utf8(self.raw), self.reader)
@@ -171,6 +203,10 @@ def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
 
 def _text_of(node: Element) -> str:
     return etree.tostring(node, encoding="unicode", with_tail=False)
+
+
+def _lines_before(root: Element) -> list[str]:
+    return [_text_of(item) for item in root.itersiblings(preceding=True)][::-1]
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -197,6 +233,31 @@ class Editor:
 
     def write(self, tree: Any, memory: ParsedDocument) -> bytes:
         """The edited document, or a new one. Raises EncodeError when a new one would lose content of the original."""
+        old_tree = memory.read_tree()
+        with suppress(CannotPatch):
+            return self._splice(old_tree, tree, memory)
+        return self._write_parsed(old_tree, tree, memory)
+
+    def _splice(self, old_tree: Any, tree: Any, memory: ParsedDocument) -> bytes:
+        """The original document with other texts and attribute values. Raises CannotPatch for any other change."""
+        reader = memory.reader
+        if not isinstance(reader, Reader) or TYPE_TAG in reader.attributes or memory.is_part or self._form.indent:
+            raise CannotPatch
+        tree = keep_attributes(old_tree, tree, "body", keep_null=self._form.writes_null)
+        key, content = self._writer.split_root(tree)
+        original = memory.utf8()
+        start = prolog_end(original)
+        text = original[start:].decode().rstrip(WHITESPACE)
+        if key not in old_tree or text.endswith(("-->", "?>")) or is_same(old_tree[key], content):
+            raise CannotPatch
+        edited = Splice(text, self._writer).apply(old_tree[key], content, f"body.{key}")
+        prolog = []
+        if original.count(b"<", 0, start) > original.startswith(b"<?xml "):
+            parser = etree.XMLParser(**parser_options(content_only=False, long_texts=True))
+            prolog = _lines_before(etree.fromstring(original[:start] + b"<root/>", parser))
+        return self._join(prolog, edited, [], memory, original)
+
+    def _write_parsed(self, old_tree: Any, tree: Any, memory: ParsedDocument) -> bytes:
         root = memory.parser.parse_whole(memory.raw)
         reader = memory.reader
         is_large = len(memory.raw) > LARGE_BYTES
@@ -204,12 +265,11 @@ class Editor:
         if is_large:
             origin()  # before the root is changed: parsing it again would double the memory
         tree_with_root = self._with_part_name(tree, reader.elements[root.tag], memory)
-        old_tree = memory.read_tree()
         if isinstance(reader, Reader):
             if memory.is_part:
                 old_tree = {reader.elements[root.tag]: old_tree}
             if TYPE_TAG in reader.attributes:
-                typed = replace(memory, reader=reader.with_types()).read_tree()
+                typed = replace(memory, reader=reader.with_types(), simple_reader=None, tree=None).read_tree()
                 typed = {reader.elements[root.tag]: typed} if memory.is_part else typed
                 old_tree, tree_with_root = typed, restore_types(old_tree, typed, tree_with_root)
             if not is_same(old_tree, tree_with_root):
@@ -262,20 +322,21 @@ class Editor:
         """The bytes of the document, with its original encoding and declaration unless the options change them.
         With `unedited`, the root before the changes, all that is unchanged keeps its spelling."""
         form = self._form
-        source_encoding = detect_encoding(memory.raw, memory.parser.encoding)
-        if is_unchanged and not form.needs_rewrite(source_encoding):
+        if is_unchanged and not form.needs_rewrite(detect_encoding(memory.raw, memory.parser.encoding)):
             return memory.raw
-        encoding = form.encoding or source_encoding
-        original = memory.parser.checked_utf8(memory.raw)
+        original = memory.utf8()
         if form.indent:
             etree.indent(root.getroottree(), space=" " * form.indent)
-        nodes = [*reversed(list(root.itersiblings(preceding=True))), root, *root.itersiblings()]
-        lines = [_text_of(item) for item in nodes]
+        edited = _text_of(root)
         if unedited and not (written := original[prolog_end(original) :].decode()).startswith(unedited):
-            lines[nodes.index(root)] = respell(lines[nodes.index(root)], unedited, written)
-        lines[nodes.index(root)] = self._writer.with_value_prefixes(lines[nodes.index(root)], memory.root_text)
-        if doctype := memory.parser.doctype(memory.raw):
-            lines.insert(nodes.index(root), doctype)
+            edited = respell(edited, unedited, written)
+        return self._join(_lines_before(root), edited, list(map(_text_of, root.itersiblings())), memory, original)
+
+    def _join(self, before: list[str], root: str, after: list[str], memory: ParsedDocument, original: bytes) -> bytes:
+        """The document of a root element and the comments and processing instructions around it."""
+        form, doctype = self._form, memory.parser.doctype(memory.raw)
+        encoding = form.encoding or detect_encoding(memory.raw, memory.parser.encoding)
+        lines = [*before, *filter(None, [doctype]), self._writer.with_value_prefixes(root, memory.root_text), *after]
         has_declaration = form.declaration
         if has_declaration is None:  # only UTF-8 and UTF-16 are known without one
             has_declaration = original.startswith(b"<?xml ") or not encoding.startswith(("utf-8", "utf-16"))

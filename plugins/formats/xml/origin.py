@@ -3,6 +3,7 @@ are lost."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -41,6 +42,7 @@ class Origin:
         self.namespaces: dict[Path, Namespace] = {}
         self.declared: dict[str, str] = {prefix or "": uri for prefix, uri in root.nsmap.items()}
         self.ambiguous = False
+        self._seen_tags: defaultdict[Path, set[str]] = defaultdict(set)
         self._collect(root, ())
 
     def _collect(self, element: Element, parent_path: Path) -> None:
@@ -52,8 +54,11 @@ class Origin:
             if uri:
                 prefixes = [prefix for prefix, known in element.nsmap.items() if known == uri and prefix]
                 self.namespaces.setdefault((*path, key), Namespace(uri, prefixes[0] if prefixes else "xml"))
-        for child in child_elements(element):
-            self._collect(child, path)
+        seen = self._seen_tags[path]
+        for child in element.iterchildren(etree.Element):
+            if child.tag not in seen or len(child) or child.keys():
+                seen.add(child.tag)
+                self._collect(child, path)
 
 
 def _uri_of(tag: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import marshal
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -203,11 +204,25 @@ def is_same(one: Any, other: Any) -> bool:
         return True
     if type(one) is not type(other):
         return False
+    if isinstance(one, (dict, list)):
+        if one != other:
+            return False
+        if (exact := exact_form(one)) is not None and exact == exact_form(other):
+            return True
     if isinstance(one, dict):
         return list(one) == list(other) and all(is_same(value, other[key]) for key, value in one.items())
     if isinstance(one, list):
         return len(one) == len(other) and all(map(is_same, one, other))
     return bool(one == other) and str(one) == str(other)
+
+
+def exact_form(tree: Any) -> bytes | None:
+    """Bytes that are equal only for trees with the same types, values and order. None for a tree with a decimal or
+    another type that is not built in."""
+    try:
+        return marshal.dumps(tree, 2)  # later versions depend on which objects are shared
+    except ValueError:
+        return None
 
 
 def _is_nil(value: Any) -> bool:

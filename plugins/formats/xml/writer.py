@@ -29,7 +29,7 @@ _START_TAG: Final = re.compile(r"""(<[^\s/>]++)(?>[^>"']++|"[^"]*+"|'[^']*+')*+"
 _DECLARED: Final = re.compile(r"\sxmlns:([^\s=]++)")
 
 _SPECIAL_IN_TEXT: Final = re.compile("[&<>\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
-_SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
+SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
 _ENTITIES: Final = {
     "&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\t": "&#9;", "\n": "&#10;", "\r": "&#13;",
 }  # fmt: skip
@@ -276,7 +276,7 @@ class Writer:
             if not isinstance(key, str):
                 raise EncodeError(f"names are texts, not {key!r}", code="M224", place=place)
             if key[:1] == "@":
-                if value.__class__ is str and key[1:] in below.plain_keys and not _SPECIAL_IN_ATTRIBUTE.search(value):
+                if value.__class__ is str and key[1:] in below.plain_keys and not SPECIAL_IN_ATTRIBUTE.search(value):
                     out.append(f' {key[1:]}="{value}"')
                 else:
                     self._write_attribute(out, key, value, below, place)
@@ -347,7 +347,7 @@ class Writer:
         if isinstance(value, (Mapping, list, tuple)):
             raise EncodeError("an attribute holds one value", code="M227", place=place)
         name, declarations = below.attribute(key[1:], place)
-        out.append(f'{declarations} {name}="{escape(self.format_value(value, place), place, _SPECIAL_IN_ATTRIBUTE)}"')
+        out.append(f'{declarations} {name}="{escape(self.format_value(value, place), place, SPECIAL_IN_ATTRIBUTE)}"')
 
     def _write_jsonml(self, out: list[str], tree: Any, names: NewNames | OriginNames, place: str, depth: int) -> None:
         key, attributes, content = split_element(tree, place)

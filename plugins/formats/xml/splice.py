@@ -1,0 +1,111 @@
+"""Puts changed texts and attribute values into the text of their original document, without parsing it. Any other
+change is left to `patch`, which gives the same content."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Final
+
+from esb_plugins.formats.xml.patch import CannotPatch, is_same
+from esb_plugins.formats.xml.reader import TEXT_KEY
+from esb_plugins.formats.xml.writer import SPECIAL_IN_ATTRIBUTE, Writer, escape
+
+_SECTIONS: Final = re.compile(r"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
+_NAME: Final = re.compile(r"[^ \t\r\n/>]+")
+_ATTRIBUTE: Final = re.compile(r"""[ \t\r\n]([^ \t\r\n=]++)([ \t\r\n]*+=[ \t\r\n]*+(?:"[^"]*+"|'[^']*+'))""")
+_NOT_SINGLE: Final = (Mapping, list, tuple, type(None))
+
+
+class Splice:
+    """Edits the text of one well-formed root element. Raises CannotPatch."""
+
+    def __init__(self, text: str, writer: Writer) -> None:
+        self._text = text
+        self._writer = writer
+        self._edits: list[tuple[int, int, str]] = []
+        has_sections = "<!" in text or "<?" in text
+        self._tags = _SECTIONS.sub(lambda found: " " * len(found[0]), text) if has_sections else text
+        if self._tags.count("<") != self._tags.count(">"):
+            raise CannotPatch  # a ">" in a value: brackets do not show where tags end
+
+    def apply(self, old: Any, new: Any, place: str) -> str:
+        """The text in which the content of the root is changed from the old to the new value."""
+        self._change_element(0, old, new, place)
+        pieces, done = [], 0
+        for start, end, text in sorted(self._edits):
+            pieces += [self._text[done:start], text]
+            done = end
+        return "".join([*pieces, self._text[done:]])
+
+    def _change_element(self, start: int, old: Any, new: Any, place: str) -> None:
+        """`start` is the position of the element's "<"."""
+        end = self._tags.index(">", start)
+        if type(old) is not dict:
+            self._change_text(start, end, old, new, place)
+            return
+        if type(new) is not dict or list(old) != list(new):
+            raise CannotPatch
+        for key, value in new.items():
+            if is_same(old[key], value):
+                continue
+            if key == TEXT_KEY and all(name[0] == "@" or name == TEXT_KEY for name in old):
+                self._change_text(start, end, old[key], value, place)
+            elif key[0] == "#":
+                raise CannotPatch
+            elif key[0] == "@":
+                self._change_attribute(start, end, _local_name(key[1:]), value, f"{place}.{key}")
+            elif any(":" in name for name in old) and list(map(_local_name, old)).count(_local_name(key)) > 1:
+                raise CannotPatch
+            else:
+                self._change_children(end + 1, _local_name(key), old[key], value, f"{place}.{key}")
+
+    def _change_children(self, content: int, name: str, old: Any, new: Any, place: str) -> None:
+        if type(old) is not list:
+            old, new = [old], [new]
+        if type(new) is not list or len(old) != len(new):
+            raise CannotPatch
+        changed = {at for at, is_equal in enumerate(map(is_same, old, new)) if not is_equal}
+        for at, start in zip(range(max(changed) + 1), self._find_children(content, name), strict=False):
+            if at in changed:
+                self._change_element(start, old[at], new[at], place)
+
+    def _find_children(self, content: int, name: str) -> Iterator[int]:
+        """Yields the starts of the children with this name, from the beginning of their parent's content."""
+        count, depth, counted = self._tags.count, 0, content
+        for found in _start_tag_pattern(name).finditer(self._tags, content):
+            start = found.start()
+            depth += count("<", counted, start) - 2 * count("</", counted, start) - count("/>", counted, start)
+            counted = start
+            if not depth:
+                yield start
+        raise CannotPatch
+
+    def _change_text(self, start: int, end: int, old: Any, new: Any, place: str) -> None:
+        if old is None or isinstance(new, _NOT_SINGLE) or new == "":
+            raise CannotPatch
+        text = escape(self._writer.format_value(new, place), place)
+        if self._text[end - 1] == "/":
+            name = _NAME.findall(self._text, start + 1, end)[0]
+            self._edits.append((end - 1, end + 1, f">{text}</{name}>"))
+        elif self._text.startswith("</", close := self._text.index("<", end)):
+            self._edits.append((end + 1, close, text))
+        else:
+            raise CannotPatch
+
+    def _change_attribute(self, start: int, end: int, name: str, new: Any, place: str) -> None:
+        found = [item for item in _ATTRIBUTE.finditer(self._text, start, end) if _local_name(item[1]) == name]
+        if len(found) != 1 or isinstance(new, _NOT_SINGLE):
+            raise CannotPatch
+        text = escape(self._writer.format_value(new, place), place, SPECIAL_IN_ATTRIBUTE)
+        self._edits.append((*found[0].span(2), f'="{text}"'))
+
+
+def _local_name(name: str) -> str:
+    return name.rpartition(":")[2]
+
+
+@lru_cache(maxsize=256)
+def _start_tag_pattern(name: str) -> re.Pattern[str]:
+    return re.compile(rf"<(?:[^ \t\r\n<>:/]++:)?{re.escape(name)}(?=[ \t\r\n/>])")
