@@ -76,7 +76,7 @@ def message(*deliveries: str | NewDelivery, data: bytes = b"<order/>", **more: A
 
 async def accept(store: Store, *deliveries: str | NewDelivery, **more: Any) -> Stored:
     """Accepts one message. Fields of the Acceptance (key, source_id, ...) are given by name."""
-    fields = ("key", "source_id", "payload", "once_for", "source", "checkpoint")
+    fields = ("key", "source_id", "source_uid", "payload", "once_for", "source", "checkpoint")
     given = {name: more.pop(name) for name in fields if name in more}
     return await store.accept(Acceptance(message=message(*deliveries, **more), **given))
 

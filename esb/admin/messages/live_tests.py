@@ -20,6 +20,7 @@ from esb.engine.store.outbox.accounting import PROBE_CALLER
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import Settlement, StoredDelivery
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.errors import EsbError, Invalid
 from esb.plugin.option_types import Duration
 from esb.plugin.sources import Incoming
@@ -27,7 +28,7 @@ from esb.testing.config_tests.expectations import check_expectations, redact_fai
 from esb.testing.config_tests.run_one import MessageOutcome, given_headers, sender_reply
 from esb.testing.harness import Received
 
-_FAMILY = """WITH RECURSIVE family (id) AS (SELECT id FROM message WHERE uid = ?
+_FAMILY = f"""WITH RECURSIVE family (id) AS (SELECT id FROM message WHERE id = {ROW_OF_UID}
 UNION ALL SELECT m.id FROM message m JOIN family f ON m.parent = f.id)
 SELECT m.id, m.state, m.stage FROM family f CROSS JOIN message m ON m.id = f.id ORDER BY m.id"""
 

@@ -28,6 +28,7 @@ from esb.engine.store.journeys import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
 
 Kind = Literal["delivery", "message"]
@@ -136,8 +137,8 @@ _MESSAGE = f"SELECT {_OF_MESSAGE}"
 _DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
 _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
 _ONE_DELIVERY = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
-_ITS_DELIVERIES = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE m.uid = ?"
-_ONE_MESSAGE = f"{_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"
+_ITS_DELIVERIES = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE m.id = {ROW_OF_UID}"
+_ONE_MESSAGE = f"{_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = {ROW_OF_UID}"
 _TERMS = {
     "fingerprint": "{name} = :fingerprint",
     "route": "m.route = :route",
@@ -371,7 +372,7 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
 
 def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:
     """The business keys of each of these messages."""
-    rows = (row for uid in uids for row in db.execute(f"{MESSAGE} WHERE m.uid = ?", (uid,)).fetchall())
+    rows = (row for uid in uids for row in db.execute(f"{MESSAGE} WHERE m.id = {ROW_OF_UID}", (uid,)).fetchall())
     return {message.uid: message.keys for message in map(message_row, rows)}
 
 

@@ -12,12 +12,13 @@ from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
 from esb.engine.store.outbox.file_names import fold_text
+from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS, rows_beginning_with
 from esb.message.cipher import GROUP_END
 
 
 def read_messages(db: sqlite3.Connection, uids: Sequence[str]) -> list[MessageRow]:
     """The stored messages with these ids."""
-    rows = db.execute(f"{MESSAGE} WHERE m.uid IN (SELECT value FROM json_each(?))", (json.dumps(uids),))
+    rows = db.execute(f"{MESSAGE} WHERE m.id IN {ROWS_OF_UIDS}", (json.dumps(uids),))
     return [message_row(row) for row in rows.fetchall()]
 
 
@@ -77,4 +78,4 @@ def has_name(db: sqlite3.Connection, name: str) -> bool:
 
 def begins_uid(db: sqlite3.Connection, start: str) -> bool:
     """Whether the id of a stored message begins so."""
-    return db.execute("SELECT 1 FROM message WHERE uid >= ?1 AND uid < ?1 || 'g'", (start,)).fetchone() is not None
+    return db.execute(rows_beginning_with("?1"), (start,)).fetchone() is not None

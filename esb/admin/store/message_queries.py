@@ -19,6 +19,7 @@ from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.message.value_rules import usual_spellings
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
@@ -98,7 +99,7 @@ _TERMS = {
     "table": "substr(m.table_hash, 1, length(:table)) = :table",
     "key": f"""m.id IN (SELECT message FROM keyed WHERE value IN {any_form(":key")}
 UNION SELECT message FROM keyed WHERE value IN {any_form(":value")} AND name = :name
-UNION SELECT id FROM message WHERE uid = :key)""",
+UNION SELECT {row_of(":key")})""",
 }
 """The `+` keeps SQLite from the index by time, whose rows it would have to sort."""
 _ACTIONS = f"""SELECT at, actor, what, object, why FROM action WHERE (?1 IS NULL OR actor = ?1)
@@ -151,7 +152,8 @@ def key_spellings(key: str) -> list[str]:
 
 def parts(db: sqlite3.Connection, uid: str, limit: int) -> list[MessageRow]:
     """The parts of a message. Parts that were not simply delivered come first."""
-    query = f"""{MESSAGE} JOIN message p ON p.id = m.parent WHERE p.uid = ? AND m.made = 'part' AND m.state %s 'done'
+    query = f"""{MESSAGE} JOIN message p ON p.id = m.parent WHERE p.id = {ROW_OF_UID}
+AND m.made = 'part' AND m.state %s 'done'
 ORDER BY m.part LIMIT ?"""
     found = db.execute(query % "<>", (uid, limit)).fetchall()
     found += db.execute(query % "=", (uid, limit - len(found))).fetchall()
@@ -162,7 +164,7 @@ def find_delivery(db: sqlite3.Connection, name: str) -> int | None:
     """The row of a delivery by its id."""
     rows = db.execute(
         "SELECT d.id, m.uid, d.target, d.nr, d.round FROM message m JOIN delivery d ON d.message = m.id"
-        " WHERE m.uid = ?",
+        f" WHERE m.id = {ROW_OF_UID}",
         (name[:36],),
     )
     return next((row for row, *parts in rows.fetchall() if delivery_id(*parts) == name), None)

@@ -23,6 +23,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unp
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.open_checks import primary_code
 from esb.engine.store.sqlite.selects import select_rows
+from esb.engine.store.sqlite.uid_index import rows_beginning_with
 from esb.plugin.remote_steps import requested_route
 
 NEWEST_ROWS = 2000
@@ -280,7 +281,7 @@ def _target_criteria(search: Search) -> list[Criterion]:
 
 def _content_criteria(search: Search) -> list[Criterion]:
     lists = [_KEY_START.format(n=n) for n in range(len(search.key_starts))]
-    lists += ["SELECT id FROM message WHERE uid >= :uid AND uid < :uid || 'g'"] if search.uid else []
+    lists += [f"SELECT id FROM ({rows_beginning_with(':uid')})"] if search.uid else []
     lists += ["SELECT id FROM message WHERE instr(uid, :part)"] if search.uid_part else []
     criteria = [Criterion(rows, f"+m.id IN ({rows})") for rows in lists]
     for n in range(len(search.keys)):

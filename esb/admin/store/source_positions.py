@@ -12,7 +12,7 @@ from typing import TypeVar
 from esb.config.sealed_files import read_sealed
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 
@@ -47,6 +47,7 @@ def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]
         try:
             with closing(connect_read_only(folder / DATABASE_NAME)) as db:
                 if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
+                    uid_index.add_stand_ins(db)
                     results.append(query(db))
         except sqlite3.Error as error:
             raise as_store_error(error, folder / DATABASE_NAME) from error

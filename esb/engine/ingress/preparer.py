@@ -161,7 +161,7 @@ class Preparer:
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
         return Acceptance(
             message=new, source_id=incoming.source_id, source=self._name, position=incoming.position,
-            only_repeat=incoming.only_repeat,
+            source_uid=message.uid, only_repeat=incoming.only_repeat,
         )  # fmt: skip
 
     def _admit(self, incoming: Incoming) -> Planner:
@@ -329,6 +329,7 @@ class Preparer:
             is_by_value=item.planner.route.has_keys_by_value,
             sender_key=None if incoming.once == plan.key else incoming.once,
             source_id=incoming.source_id,
+            source_uid=item.message.uid,
             payload=item.payload,
             once_for=float(spec.once_for),
             duplicate=spec.duplicate,

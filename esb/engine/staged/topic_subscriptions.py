@@ -15,6 +15,8 @@ from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, SubscriptionState
+from esb.engine.store.outbox.idempotency import delete_source_ids
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
@@ -35,8 +37,9 @@ def subscription_specs(config: Config) -> list[SubscriptionSpec]:
 class SubscriptionReader(Events):
     """Reads one subscription. `next` returns the same events until `confirm` is called."""
 
-    def __init__(self, name: str, store: Store, source: str = "") -> None:
+    def __init__(self, name: str, store: Store, route: str = "", source: str = "") -> None:
         self._name = name
+        self._route = route
         self._source = source
         self._store = store
         self._state: SubscriptionState | None = None
@@ -69,10 +72,13 @@ class SubscriptionReader(Events):
         """Confirms the events of `next`: they are on disk as messages of the subscriber, and are not returned again."""
         state, page = self._state, self._page
         assert state is not None
-        source_ids = [f"{self._source}:{event_source_id(state.name, state.round, event.uid)}" for event in page]
-        await self._store.write(
-            lambda transaction: topic_events.save_position(transaction, state, page[-1].seq, source_ids)
-        )
+        source_ids = [event_source_id(state.name, state.round, event.uid) for event in page]
+
+        def save(transaction: Transaction) -> None:
+            if topic_events.save_position(transaction, state, page[-1].seq) and self._source:
+                delete_source_ids(transaction, self._route, self._source, source_ids)
+
+        await self._store.write(save)
 
 
 def event_source_id(subscription: str, rewinds: int, event: str) -> str:
@@ -127,7 +133,7 @@ class Subscriptions:
         self._specs: list[SubscriptionSpec] = []
         self._saved_specs: list[SubscriptionSpec] | None = None
         self._first_event: int | None = None
-        self._sources: dict[str, str] = {}
+        self._sources: dict[str, tuple[str, str]] = {}
         self.sources: frozenset[str] = frozenset()
         store.listeners.on_published = self.wake
 
@@ -154,8 +160,12 @@ class Subscriptions:
         self._remote = {
             str(source.name): (source.options.bus, source.options.topic) for _, source in remote_subscriptions(config)
         }
-        found = {str(spec.name): name for name, _, spec in sources_of(config) if "subscription" in spec.traits}
-        self._sources, self.sources = found, frozenset(found.values())
+        self._sources = {
+            str(spec.name): (route.name, name)
+            for name, route, spec in sources_of(config)
+            if "subscription" in spec.traits
+        }
+        self.sources = frozenset(name for _, name in self._sources.values())
         try:
             await self._save()
         except StoreError as error:
@@ -185,7 +195,7 @@ class Subscriptions:
     async def reader(self, name: str) -> AsyncIterator[SubscriptionReader]:
         """The events of one subscription, during the block."""
         await self._save()
-        reader = SubscriptionReader(name, self._store, self._sources.get(name, ""))
+        reader = SubscriptionReader(name, self._store, *self._sources.get(name, ()))
         self._readers.add(reader)
         try:
             yield reader

@@ -13,11 +13,12 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, add_stand_ins
 
 _REFERENCE = re.compile(r"([0-9a-f-]{36})\.(\d{1,15})\.([0-9a-f]{64})")
 _FOUND = f"""SELECT {body_table.content()}, b.media FROM message m
 JOIN message k ON k.id = m.id OR (k.parent = m.id AND k.made = 'tap') JOIN body b ON b.id = k.body
-WHERE m.uid = ? AND b.size = ?"""
+WHERE m.id = {ROW_OF_UID} AND b.size = ?"""
 
 
 def make_reference(uid: str, data: bytes) -> str:
@@ -54,9 +55,13 @@ class ClaimCheckReader:
     def _read_bodies(self, folder: Path, uid: str, size: int) -> Iterator[tuple[bytes, str]]:
         """The bodies of this size that the message, or a tapped copy of it, has."""
         with self._lock:
+            is_older = False
             if folder not in self._open:
                 self._open[folder] = connect_read_only(folder / DATABASE_NAME)
+                is_older = add_stand_ins(self._open[folder])
             found = self._open[folder].execute(_FOUND, (uid, size)).fetchall()
+            if is_older:  # its worker may convert it at any time
+                self._open.pop(folder).close()
         for data, file, media in found:
             try:
                 yield data if file is None else body_file_of(folder, file).read(), media

@@ -13,6 +13,7 @@ from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
 
 
@@ -143,7 +144,7 @@ def message_row(cells: Row) -> MessageRow:
 
 def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
     """One message with everything that was made of it, by its id or by the id of one of its deliveries."""
-    row = db.execute(f"{MESSAGE} WHERE m.uid = ?", (uid[:36],)).fetchone()
+    row = db.execute(f"{MESSAGE} WHERE m.id = {ROW_OF_UID}", (uid[:36],)).fetchone()
     if row is None:
         return None
     message = message_row(row)

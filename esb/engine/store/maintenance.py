@@ -80,7 +80,7 @@ async def delete_outlived(
     for source, lifetime_s in lifetimes.items():
         pages: list[Page] = []
         ids_by_hour: Counter[int] = Counter()
-        begin, end = f"{source}:", f"{source};"
+        begin, end = f"{source}:", f"{source}<"  # the keys with an id (":"), and those with a row (";")
         while begin != end:
             following, counts = await readers.read(_count_page, begin, end)
             ids_by_hour.update(counts)

@@ -182,6 +182,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     is_by_value: bool = False
     sender_key: str | None = None
     source_id: str | None = None
+    source_uid: str = ""  # the uid that is made of `source_id`; a message with a key has another one
     payload: bytes = b""
     once_for: float = 7 * 86400.0
     duplicate: DuplicatePolicy = "answer"

@@ -24,7 +24,7 @@ from esb.engine.store.outbox.accounting import (
 )
 from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
-from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.selects import select_containing, select_rows
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
@@ -244,6 +244,7 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
     db.execute(f"DELETE FROM attempt WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})", given)
     db.execute(f"DELETE FROM delivery WHERE message IN {_IN_IDS}", given)
     delete_names(db, messages)
+    uid_index.remove_entries(db, given["ids"])
     db.execute(f"DELETE FROM message WHERE id IN {_IN_IDS}", given)
     _save_row_numbers(transaction)
 

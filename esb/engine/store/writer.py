@@ -23,6 +23,7 @@ from esb.engine.store.records import Settlement, SettlementResult, Stored
 from esb.engine.store.sqlite.connection import Connection
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.open_checks import as_store_error, primary_code
+from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.write_queue import Batch, Job, Outcomes, WriteQueue
 from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
 
@@ -399,9 +400,7 @@ def _keeps_order(item: Draft, earlier: asyncio.Future[Stored]) -> bool:
 def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:
     """Which of these messages are on disk."""
     return [
-        item.acceptance is not None
-        and isinstance(item.outcome, Stored)
-        and db.execute("SELECT 1 FROM message WHERE uid = ?", (item.outcome.uid,)).fetchone() is not None
+        item.acceptance is not None and isinstance(item.outcome, Stored) and find_row(db, item.outcome.uid) is not None
         for item in drafts
     ]
 

@@ -14,6 +14,7 @@ from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.outbox.accounting import PROBED_MESSAGES, hour_of
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.uid_index import row_of
 from esb.message.source_names import receiving_source, source_name
 
 BOOK: Final = "quality"
@@ -29,10 +30,10 @@ GROUP BY 1, 2, 3"""
 _HELD = f"""SELECT route, accepted_at, trace, source FROM message m INDEXED BY message_held
 WHERE {IS_HELD} AND state = 'quarantined' AND accepted_at >= ?
 ORDER BY id DESC LIMIT ?"""
-_MENDED = """SELECT route, accepted_at, source FROM message
+_MENDED = f"""SELECT route, accepted_at, source FROM message
 WHERE state NOT IN ('quarantined', 'dropped') AND accepted_at >= ?
-AND uid IN (SELECT substr(object, 9) FROM action WHERE at >= ? AND what IN ('release', 'waive')
-AND object LIKE 'message %')"""
+AND id IN (SELECT {row_of("substr(action.object, 9)")} FROM action WHERE at >= ?
+AND what IN ('release', 'waive') AND object LIKE 'message %')"""
 
 
 class DayFigures(Struct, frozen=True, kw_only=True):

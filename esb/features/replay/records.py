@@ -20,6 +20,7 @@ from esb.admin.store.replay import Output, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.uid_index import find_row
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
@@ -116,7 +117,7 @@ def send_step(
     wanted = {item: outputs for item, outputs in deliveries.items() if is_unchanged(transaction.db, item, run.kind)}
     sent = list(resend_outputs(transaction, wanted, run.action).values())
     for uid in messages:
-        rows = [row for (row,) in transaction.db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchall()]
+        rows = [] if (row := find_row(transaction.db, uid)) is None else [row]
         sent += [uid] * release_messages(transaction, rows, run.action).count
     had = len(deliveries) + len(messages) - len(sent)
     _save(

@@ -20,6 +20,7 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import MESSAGE_CAUSE, read_journey
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.features.replay import records
 from esb.features.replay.handlers import TargetHalt, TrialDetails, describe_trial
 from esb.features.replay.job import open_planning, read_halts
@@ -27,7 +28,8 @@ from esb.features.replay.records import is_unchanged
 from esb.features.replay.requests import SendAgainRequest
 from esb.features.replay.trials import is_sent
 
-_DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE uid = ? AND state = 'dropped' AND body IS NOT NULL
+_DROPPED = f"""SELECT id, route, accepted_at FROM message m WHERE id = {ROW_OF_UID}
+AND state = 'dropped' AND body IS NOT NULL
 AND made IN ('source', 'part', 'route') AND {MESSAGE_CAUSE} NOT IN ('duplicate', 'discarded')
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id) AND NOT EXISTS (SELECT 1 FROM message WHERE parent = m.id)
 """

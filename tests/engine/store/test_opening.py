@@ -293,7 +293,7 @@ async def test_source_ids_of_an_older_store_stay_bound_to_their_messages(
         thanks = encode_reply(Reply(status=200, body=b"thanks"))
         stored = await accept(store, "erp", source_id="a", key="k")
     with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as db:
-        db.executescript(f"""DROP INDEX ledger_message; DROP INDEX ledger_message_row;
+        db.executescript(f"""DROP INDEX ledger_message; DROP INDEX ledger_message_row; DROP TRIGGER source_id_removed;
         ALTER TABLE ledger DROP COLUMN message_row; CREATE INDEX ledger_message ON ledger (message);
         PRAGMA user_version = {before + 1}""")
     monkeypatch.setattr(migrations, "MIGRATIONS", STEPS[: before + 1])

@@ -17,6 +17,7 @@ from esb.engine.staged.store.open_messages import _OPEN, _REJECTED, _STAGED
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
+from esb.engine.store.sqlite import uid_index
 from esb.engine.store.sqlite.selects import among
 from esb.engine.store.store import Store
 
@@ -40,6 +41,11 @@ QUERIES: dict[str, str] = {
     "rejected parts": _REJECTED,
     "a delivery with its bytes": transaction._READ,
     "a key in the ledger": idempotency._FIND,
+    "a message by its uid": f"{MESSAGE} WHERE m.id = {uid_index.ROW_OF_UID}",
+    "messages by their uids": f"{MESSAGE} WHERE m.id IN {uid_index.ROWS_OF_UIDS}",
+    "messages by the start of a uid": uid_index.rows_beginning_with(":start"),
+    "the entries of uids": uid_index._ENTRIES.replace("?1", "?"),
+    "the entries of pruned messages": uid_index._REMOVE,
     "the keys of pruned messages": idempotency._END_OF_KEYS,
     "the source ids of pruned messages": idempotency._END_OF_SOURCE_IDS,
     "the keys of pruned parts": part_keys._BEFORE_PRUNING,
@@ -85,7 +91,7 @@ async def plan(store: Store, query: str) -> list[str]:
 async def test_no_query_of_the_hot_path_scans_a_table(tmp_path: Path, name: str) -> None:
     async with opened(tmp_path) as store:
         steps = await plan(store, QUERIES[name])
-        tables = ("message", "delivery", "body", "ledger", "attempt")
+        tables = ("message", "delivery", "body", "ledger", "attempt", "hashed_uid", "recent_uid", "entry", "hashed")
         assert [step for step in steps if step.split(" USING ")[0] in {f"SCAN {table}" for table in tables}] == []
         assert [step for step in steps if step in {"SCAN d", "SCAN m", "SCAN p", "SCAN b", "SCAN l"}] == []
         assert steps

@@ -24,6 +24,8 @@ READABLE = {
     "definition": "hash kind",
     "body": "encoding key_id file",
     "message": "uid made tenant route table_hash stage state cause gathered_into",
+    "hashed_uid": "prefix",
+    "recent_uid": "prefix",
     "keyed": "name",
     "delivery": "target state holder origin batch cause",
     "attempt": "node class code batch",
@@ -144,4 +146,4 @@ def test_only_one_module_names_the_content_of_bodies() -> None:
 
 def test_only_the_codec_goes_past_the_sealing() -> None:
     past = set(modules_with(r"run_sealed\(|db\.cursor\(|blobopen\("))
-    assert past == {"sealing.py", "resealing.py", "bulk_insert.py", "lifecycle.py"}
+    assert past == {"sealing.py", "resealing.py", "bulk_insert.py", "lifecycle.py", "migrations.py"}

@@ -20,6 +20,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
 
 MAX_LOST_PARTS = 1000
@@ -279,7 +280,7 @@ def read_split_messages(
 
 def find_planned(db: sqlite3.Connection, uids: Sequence[str]) -> set[str]:
     """The uids of the given messages that are fully planned or pruned."""
-    query = "SELECT 1 FROM message WHERE uid = ? AND stage <> ''"
+    query = f"SELECT 1 FROM message WHERE id = {ROW_OF_UID} AND stage <> ''"
     return {uid for uid in uids if db.execute(query, (uid,)).fetchone() is None}
 
 

@@ -29,6 +29,7 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import NewBody, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
 from esb.errors import StoreError, counted
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
@@ -190,7 +191,7 @@ def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress,
     rows = db.execute("SELECT target, nr, state FROM delivery WHERE message = ?", (progress.message.row,)).fetchall()
     known = {(target, nr) for target, nr, _ in rows}
     uids = msgspec.json.encode([item.uid for item in progress.made])
-    query = "SELECT uid FROM message WHERE uid IN (SELECT value FROM json_each(?))"
+    query = f"SELECT uid FROM message WHERE id IN {ROWS_OF_UIDS}"
     handed = {uid for (uid,) in db.execute(query, (uids,))}
     remaining = replace(
         progress,

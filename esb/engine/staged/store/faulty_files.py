@@ -19,6 +19,7 @@ from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
@@ -44,7 +45,8 @@ _BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) 
 ORDER BY expires DESC LIMIT ?4"""
 _BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
 ORDER BY substr({_KEY}, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
-_HAS_RELEASED = """SELECT 1 FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ? AND m.made = 'part'
+_HAS_RELEASED = f"""SELECT 1 FROM message p JOIN message m ON m.parent = p.id
+WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
 AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
 _READ = f"SELECT answer_body FROM ledger WHERE message = ? AND {IS_KEY}"
 _REWRITE = f"UPDATE ledger SET answer_body = ? WHERE message = ? AND {IS_KEY}"

@@ -16,6 +16,7 @@ from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
 from esb.plugin.remote_steps import Answer
 
 _TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage, m.headers, m.source,
@@ -30,9 +31,9 @@ _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY 
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
 _REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, m.reason FROM message p
-JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.uid = ? AND m.made = 'part'
+JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
 AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
-_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.uid = ?
+_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.id = {ROW_OF_UID}
 AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
 
 
@@ -81,8 +82,8 @@ def messages_with_answers(
 
 def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str], BodyFile]) -> OpenMessage | None:
     """One such message by its uid; None when it is not known (any more)."""
-    found = db.execute("SELECT id FROM message WHERE uid = ?", (uid,)).fetchone()
-    return None if found is None else messages_with_answers(db, found, file)[0]
+    found = find_row(db, uid)
+    return None if found is None else messages_with_answers(db, [found], file)[0]
 
 
 def _open_messages(db: sqlite3.Connection, found: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:

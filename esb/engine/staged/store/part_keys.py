@@ -26,6 +26,7 @@ from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, file_name
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.message.causes import Cause
 
 _HELD_SCOPE = "held repeat"
@@ -39,7 +40,7 @@ AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
 _HOLDER = Columns(f"""l.expires, l.message, l.sha256, m.id, {_IS_UNSENT} AS is_unsent,
 l.state = 'unsent' AND NOT {HAS_RECIPIENTS} AS is_free""")
 _FIND = f"""SELECT {_HOLDER}
-FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
+FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")} WHERE l.scope = ? AND l.key = ?"""
 
 
 class Holder(NamedTuple):
@@ -121,7 +122,7 @@ class PartKeys:
     def apply_to_released(self, key: PartKey) -> Progress:
         """The progress of a released part, whose key may have changed or may belong to another part by now."""
         progress, uid, key = self._progress, self._progress.message.uid, self._as_stored(key)
-        query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE uid = ?"
+        query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE id = {ROW_OF_UID}"
         if self._find((_HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
             return progress
         self._transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
@@ -178,7 +179,7 @@ class PartKeys:
         if holder is None or holder.row is None:
             return
         # Two rows of one file do not correct each other.
-        query = "SELECT 1 FROM message m JOIN message p ON p.id = m.parent WHERE m.id = ? AND p.uid = ?"
+        query = f"SELECT 1 FROM message WHERE id = ? AND parent = {ROW_OF_UID}"
         message = self._progress.message
         whole = message.parent if message.made == "part" else message.uid
         if self._transaction.db.execute(query, (holder.row, whole)).fetchone() is None:

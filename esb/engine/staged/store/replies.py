@@ -17,7 +17,7 @@ from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import FIRST_REQUEST_NR, SUCCESSOR_ORIGINS
-from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
 from esb.plugin.targets import Reply
 
@@ -50,7 +50,7 @@ _END = """UPDATE delivery SET state = ?, due = NULL, attempts = attempts + 1, er
 WHERE id = ?"""
 _CLOSE_REQUEST = "UPDATE message SET open = open - 1, worst = max(worst, ?) WHERE id = ?"
 _NOTE = "UPDATE message SET reason = ? WHERE id = ? AND reason = ''"
-_NAMED = f"""SELECT id FROM message WHERE uid = ? UNION ALL
+_NAMED = f"""SELECT id FROM message WHERE id = {ROW_OF_UID} UNION ALL
 SELECT * FROM (SELECT message FROM keyed WHERE value IN {any_form("?")} ORDER BY message DESC LIMIT 100)"""
 """Messages that a reply may be for, by their uid (or a delivery id) and by their business keys."""
 _ASIDE = """UPDATE message SET state = 'unmatched', reason = ?, cause = '', fingerprint = ?, closed_at = ?,
@@ -260,7 +260,7 @@ def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessa
 def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | None:
     """Why the sender of an ended message gets no reply from the messages made of it ("": nothing failed); None while
     one may come."""
-    found = select_value(db, "SELECT id FROM message WHERE uid = ?", (uid,))
+    found = find_row(db, uid)
     return "" if found is None else _no_reply_reason(db, found, spec)
 
 

@@ -14,9 +14,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.engine.store.encryption.key_names import stored_names
 from esb.engine.store.hold_terms import not_on_hold
-from esb.engine.store.outbox.idempotency import SOURCE_ID_SCOPE
 from esb.engine.store.outbox.rows import unpack_texts, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import body_table
@@ -125,16 +123,13 @@ def rewind(transaction: Transaction, name: str, start: str | float) -> int:
     return next((item.lag for item in read_subscriptions(transaction.db) if item.name == name), 0)
 
 
-def save_position(transaction: Transaction, state: SubscriptionState, position: int, source_ids: Sequence[str]) -> None:
-    """Saves the position of a subscription and deletes the source message ids that protected the events before it. Does
-    nothing when the subscription was set back meanwhile."""
+def save_position(transaction: Transaction, state: SubscriptionState, position: int) -> bool:
+    """Saves the position of a subscription. False, and nothing is saved, when it was set back meanwhile."""
     found = transaction.db.execute(
         "UPDATE subscription SET position = ? WHERE name = ? AND round = ? AND position < ?",
         (position, state.name, state.round, position),
     )
-    if found.rowcount:
-        names = stored_names(transaction.db, [(SOURCE_ID_SCOPE, key) for key in source_ids])
-        transaction.db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ?", names)
+    return found.rowcount > 0
 
 
 def read_subscription(db: sqlite3.Connection, name: str) -> SubscriptionState | None:

@@ -12,6 +12,7 @@ from esb.engine.store.outbox.rows import HAS_RECIPIENTS
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
 AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
@@ -49,7 +50,7 @@ def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:
 def message_state(db: sqlite3.Connection, uid: str) -> MessageStatus | None:
     """The state of a message; None when it is not known (any more)."""
     found = db.execute(
-        f"SELECT state, reason, stage, parts, {HAS_RECIPIENTS}, route FROM message m WHERE uid = ?", (uid,)
+        f"SELECT state, reason, stage, parts, {HAS_RECIPIENTS}, route FROM message m WHERE id = {ROW_OF_UID}", (uid,)
     ).fetchone()
     if found is None:
         return None
@@ -59,7 +60,7 @@ def message_state(db: sqlite3.Connection, uid: str) -> MessageStatus | None:
 
 def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
     """The status of a message for its sender; None when there is none (any more)."""
-    found = db.execute("SELECT route, caller, state, id FROM message WHERE uid = ?", (uid,)).fetchone()
+    found = db.execute(f"SELECT route, caller, state, id FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
     if found is None:
         return None
     route, caller, state, number = found

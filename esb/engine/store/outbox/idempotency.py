@@ -1,10 +1,14 @@
 """Idempotency keys and source message ids: read and written in the transaction of the message that they protect, so
-that a repeat is never accepted twice."""
+that a repeat is never accepted twice.
+
+The ledger's key of a source message id is `SOURCE:ID`. Where the message's uid is made of the id, it is `SOURCE;ROW`,
+and the index of uids leads to the row. Such keys count up, however random the sender's ids are."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from itertools import chain, islice
@@ -20,19 +24,21 @@ from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, MessageState, NewBody, Stored
-from esb.engine.store.sqlite import body_table, cursor_table
+from esb.engine.store.sqlite import body_table, cursor_table, uid_index
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
-from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.errors import Busy, Conflict, OverLimit
 from esb.message.causes import Cause
-from esb.message.ids import derived_uid
+from esb.message.ids import derived_uid, uid_of_source_id
 from esb.message.value_rules import with_keys
 
 MAX_COMPARED_BYTES: Final = 1_000_000
 """Larger bodies count as different: they are compared within a transaction, for which all senders wait."""
 
-_STORED_BODY = f"SELECT {body_table.content()}, b.size FROM message m JOIN body b ON b.id = m.body WHERE m.uid = ?"
+_STORED_BODY = f"""SELECT {body_table.content()}, b.size FROM message m JOIN body b ON b.id = m.body
+WHERE m.id = {ROW_OF_UID}"""
 
 SOURCE_ID_SCOPE = key_names.SOURCE_ID_SCOPE
 SOURCE_ID_LIFETIME_S = 90 * 86400.0
@@ -46,7 +52,9 @@ DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unma
 
 _ENTRY = Columns("""l.sha256, l.message, coalesce(m.state, l.state) AS state, l.answer_body, l.expires,
 coalesce(m.id, 0) AS row""")
-_FIND = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?"""
+_FIND = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
+WHERE l.scope = ? AND l.key = ?"""
+_EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
 _KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _WRITE = BulkInsert(
     "ledger (scope, key, sha256, message, message_row, expires)",
@@ -57,12 +65,12 @@ _END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (S
 _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
 _END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
 _REPLY = f"""UPDATE ledger SET answer_body = :value
-WHERE (message = :key AND {IS_KEY}) OR message_row = (SELECT id FROM message WHERE uid = :key)"""
+WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
 _ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.places("id", "uid", "parent", "reason", "body")
 _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
 
 ScopedKey = tuple[str, str]
-KeyRow = tuple[str, str, bytes, str, int | None, float]
+KeyRow = tuple[str, str, bytes | None, str, int | None, float]
 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
@@ -147,7 +155,8 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     if names and cipher_of(transaction.db).is_on:
         stored = iter(names := stored_names(transaction.db, names))
         all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
-    known = _known_keys(transaction, names)
+    by_row = _find_row_keys(transaction, drafts, all_keys)
+    known = _known_keys(transaction, names) | by_row.keys()
     if not known and len(set(names)) == len(names):
         now = transaction.now
         _WRITE.insert(
@@ -155,6 +164,17 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
             [_entry(item, name, now) for item, keys in zip(drafts, all_keys, strict=True) for name in keys],
         )
         return list(drafts)
+    return _register_each(transaction, drafts, all_keys, known, by_row)
+
+
+def _register_each(
+    transaction: Transaction,
+    drafts: Sequence[Draft],
+    all_keys: Sequence[Sequence[ScopedKey]],
+    known: set[ScopedKey],
+    by_row: Mapping[ScopedKey, ScopedKey],
+) -> list[Draft]:
+    """`register` for a batch that has repeats."""
     fresh: list[Draft] = []
     inside: dict[ScopedKey, Draft] = {}
     rows: list[KeyRow] = []
@@ -168,12 +188,13 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
             fresh.append(item)
             continue
-        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, keys, inside)
+        asked = [by_row.get(name, name) for name in keys]
+        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, asked, inside)
         item.outcome = item.outcome if first is None else first
         if isinstance(first, Conflict):
             refused.add(item.future)
             continue
-        if first is not None and acceptance.duplicate != "answer" and not _is_redelivered(transaction, keys, inside):
+        if first is not None and acceptance.duplicate != "answer" and not _is_redelivered(transaction, asked, inside):
             first = item.outcome = _keep_duplicate(transaction, item, first, acceptance)
             fresh.append(item)
         if first is None:
@@ -192,6 +213,8 @@ def _is_refused_as_new(transaction: Transaction, item: Draft) -> bool:
     if item.acceptance is None or not item.acceptance.only_repeat:
         return False
     keys = [stored_name(transaction.db, name) for name in keys_of(item.acceptance)]
+    by_row = _find_row_keys(transaction, [item], [keys])
+    keys = [by_row.get(name, name) for name in keys]
     if item.acceptance.duplicate == "answer" and _find_first(transaction, item.acceptance, keys, {}) is not None:
         return False
     item.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
@@ -227,6 +250,44 @@ def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[Scop
         size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
         known.update(read_stored(transaction.db, _KNOWN.format(values_clause(2, size)), values))
     return known
+
+
+def _row_key(source: str, row: int) -> ScopedKey:
+    return SOURCE_ID_SCOPE, f"{source};{row:012d}"
+
+
+def _find_row_keys(
+    transaction: Transaction, drafts: Sequence[Draft], all_keys: Sequence[Sequence[ScopedKey]]
+) -> dict[ScopedKey, ScopedKey]:
+    """The keys of the source message ids that are saved by their rows, by the keys with the ids."""
+    asked = [
+        (item.acceptance, keys[0])
+        for item, keys in zip(drafts, all_keys, strict=True)
+        if keys and keys[0][0] == SOURCE_ID_SCOPE and item.acceptance is not None
+    ]
+    uids = [acceptance.source_uid for acceptance, _ in asked]
+    rows: defaultdict[str, list[int]] = defaultdict(list)
+    for uid, row in uid_index.find_entries(transaction.db, uids):
+        rows[uid].append(row)
+    transaction.absent_uids = set(uids).difference(rows)
+    found: dict[ScopedKey, ScopedKey] = {}
+    for acceptance, name in asked if rows else ():
+        for row in rows.get(acceptance.source_uid, ()):
+            key = _row_key(acceptance.source, row)
+            expires = select_value(transaction.db, _EXPIRY, (*key, acceptance.source_uid))
+            if expires is not None and not transaction.is_expired(expires):
+                found[name] = key
+    return found
+
+
+def delete_source_ids(transaction: Transaction, route: str, source: str, source_ids: Sequence[str]) -> None:
+    """Deletes source message ids that cannot come again."""
+    db = transaction.db
+    names = stored_names(db, [(SOURCE_ID_SCOPE, f"{source}:{source_id}") for source_id in source_ids])
+    db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ?", names)
+    entries = uid_index.find_entries(db, [uid_of_source_id(route, source_id) for source_id in source_ids])
+    keys = [(*_row_key(source, row), uid) for uid, row in entries]
+    db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ? AND message = ?", keys)
 
 
 def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
@@ -298,7 +359,9 @@ def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
     if scope != SOURCE_ID_SCOPE:
         return scope, key, acceptance.payload, item.outcome.uid, None, now + acceptance.once_for
     lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
-    return scope, key, acceptance.payload, item.outcome.uid, item.outcome.message or None, now + lifetime_s
+    if item.outcome.uid == acceptance.source_uid and not item.outcome.duplicate:
+        scope, key = _row_key(acceptance.source, item.outcome.message)
+    return scope, key, None, item.outcome.uid, item.outcome.message or None, now + lifetime_s
 
 
 def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
@@ -311,7 +374,7 @@ def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
     if acceptance is None:
         return False
     uid = acceptance.message.uid
-    found = transaction.db.execute("SELECT id, state FROM message WHERE uid = ?", (uid,)).fetchone()
+    found = transaction.db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
     if found is None:
         return False
     if acceptance.key is None:
@@ -347,7 +410,7 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
                 reason = f"duplicate: route {once.route} has the key {once.key!r:.80} already"
                 _remove_message(transaction, item, place, reason, notes)
                 continue
-            if known or transaction.db.execute("SELECT 1 FROM message WHERE uid = ?", (uid,)).fetchone() is not None:
+            if known or uid_index.find_row(transaction.db, uid) is not None:
                 uid = derived_uid(uid, "again", transaction.node, str(item.messages[place][_ID]))
                 _set_uid(item, place, uid)
             if known:

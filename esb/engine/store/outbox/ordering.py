@@ -18,13 +18,14 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SLIP_PREFIX, Stored, StoredDelivery, is_slip
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
 from esb.engine.store.sqlite.selects import select_rows
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 IN_LINE, STUCK_HEAD = 1, 2
 """Values of `line`: a row waits in its order key's line; a stuck first row, behind which the others are parked
 (`when_stuck = "park-key"`)."""
 
 _AT_TARGET = "target = ? AND order_key = ? AND line IS NOT NULL"
-_ON_SLIP = "message = (SELECT id FROM message WHERE uid = ?) AND order_key = ? AND line IS NOT NULL"
+_ON_SLIP = f"message = {ROW_OF_UID} AND order_key = ? AND line IS NOT NULL"
 _BEFORE = f"SELECT max(line), max(seq) FROM delivery WHERE {_AT_TARGET}"
 _BEFORE_ON_SLIP = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _NEXT = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"

@@ -12,9 +12,10 @@ from esb.engine.store.outbox.rows import Draft
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SAVED_ELSEWHERE, Stored
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
 
 _PREFIX = "position:"
-_STORED = "SELECT m.uid, m.id, m.state FROM json_each(?) wanted CROSS JOIN message m ON m.uid = wanted.value"
+_STORED = f"SELECT uid, id, state FROM message WHERE id IN {ROWS_OF_UIDS}"
 
 
 def read_positions(db: sqlite3.Connection, source: str) -> dict[str, int]:

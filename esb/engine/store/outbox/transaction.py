@@ -27,14 +27,14 @@ from esb.engine.store.outbox.rows import (
     unpack_texts,
 )
 from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, is_slip
-from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")
 _DELIVERY = BulkInsert(f"delivery ({DELIVERY_CELLS})")
-_ID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.places("id", "made", "route", "state")
+_ID, _UID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.places("id", "uid", "made", "route", "state")
 _ACCEPTED_AT, _TRACE = MESSAGE_CELLS.places("accepted_at", "trace")
 _DELIVERY_ID, _OF_MESSAGE, _TARGET = DELIVERY_CELLS.places("id", "message", "target")
 _DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.places("state", "size", "since")
@@ -55,6 +55,7 @@ class Transaction:
     """The state that the functions of one transaction share."""
 
     __slots__ = (
+        "absent_uids",
         "answered_messages",
         "clock_unconfirmed",
         "db",
@@ -89,6 +90,8 @@ class Transaction:
         self.clock_unconfirmed = clock_unconfirmed
         """The clock jumped and no operator has confirmed the time."""
         self.entries = AccountingEntries()
+        self.absent_uids: Collection[str] = ()
+        """Hashed uids that were looked up in vain since the last insert."""
         self.named_files: list[str] = []
         """Body files that rows refer to now."""
         self.removed_files: list[str] = []
@@ -176,6 +179,9 @@ class Transaction:
         body_table.insert(self.db, bodies)
         message, delivery = self.last_rows
         if messages:
+            if hashed := [row[_UID] for row in messages if row[_MADE] != "part" and row[_UID][14:15] == "8"]:
+                uid_index.check_new(self.db, hashed, self.absent_uids)
+                self.absent_uids = ()
             _MESSAGE.insert(self.db, messages)
             message = max(message, messages[-1][_ID])
         if deliveries:

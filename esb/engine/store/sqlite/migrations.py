@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from uuid import uuid4
 
-from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.encryption.sealing import cipher_of, run_sealed
 from esb.engine.store.journal_chain import chain_older_records
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.sqlite import uid_index
 from esb.errors import StoreCorrupt, StoreError
 from esb.message.causes import Facts, RecordKind, derive_facts
 from esb.message.cipher import NO_CIPHER, Cipher
@@ -20,12 +21,36 @@ from esb.message.cipher import NO_CIPHER, Cipher
 APPLICATION_ID = 0x45534231
 """The id of esb's files in SQLite's header ("ESB1")."""
 SCHEMA_FILE = Path(__file__).with_name("schema.sql")
+MOVED_ROWS = 5000
+"""Rows that one statement moves into a table that is built again."""
+_OF_MESSAGE = """SELECT type, name, sql FROM sqlite_schema WHERE tbl_name = 'message'
+ORDER BY type <> 'table', sql IS NOT NULL, rowid"""
+"""The table, the index of its UNIQUE, and then its other indexes and its triggers."""
 
 
 def _add_governance(db: sqlite3.Connection) -> None:
     for statement in split_statements(SCHEMA_FILE.with_name("governance.sql").read_text()):
         db.execute(statement)
     chain_older_records(db)
+
+
+def _index_uids(db: sqlite3.Connection) -> None:
+    """Builds the table `message` again without UNIQUE, which SQLite cannot drop. The rows move in chunks, so that the
+    new table takes the pages of the old one."""
+    table, _, *others = db.execute(_OF_MESSAGE).fetchall()
+    for kind, name, _ in others:
+        db.execute(f"DROP {kind} {name}")
+    db.execute("PRAGMA legacy_alter_table = 1")  # views and other tables' triggers keep the name `message`
+    db.execute("ALTER TABLE message RENAME TO old_message")
+    db.execute("PRAGMA legacy_alter_table = 0")
+    db.execute(table[-1].replace("uid TEXT NOT NULL UNIQUE", "uid TEXT NOT NULL"))
+    indexes, triggers = ([sql for kind, _, sql in others if kind == wanted] for wanted in ("index", "trigger"))
+    for statement in (*indexes, *split_statements(SCHEMA_FILE.with_name("uid_index.sql").read_text())):
+        db.execute(statement)
+    while run_sealed(db, f"INSERT INTO message SELECT * FROM old_message ORDER BY id LIMIT {MOVED_ROWS}").rowcount:
+        db.execute("DELETE FROM old_message WHERE id <= (SELECT max(id) FROM message)")
+    for statement in ("DROP TABLE old_message", *triggers):
+        db.execute(statement)
 
 
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
@@ -107,6 +132,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("tables.sql").read_text(),
     _add_governance,
     SCHEMA_FILE.with_name("facts.sql").read_text(),
+    _index_uids,
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -169,6 +195,7 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
         script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_facts'").fetchone() is None:
         script += SCHEMA_FILE.with_name("older_facts.sql").read_text()
+    uid_index.add_stand_ins(db)
     if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
 
@@ -195,7 +222,9 @@ def migrate_uncommitted(db: sqlite3.Connection) -> None:
     _add_functions(db, cipher_of(db))
     db.execute("BEGIN IMMEDIATE")
     for number in range(db.execute("PRAGMA user_version").fetchone()[0], schema_version()):
-        _apply(db, number)
+        if MIGRATIONS[number - 1] is not _index_uids:  # it would copy all messages
+            _apply(db, number)
+    uid_index.add_stand_ins(db)
     db.execute("PRAGMA query_only = 1")
 
 

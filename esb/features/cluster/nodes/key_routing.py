@@ -22,6 +22,7 @@ from esb.engine.staged.store.stages import Stage
 from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer
@@ -32,7 +33,7 @@ from esb.plugin.remote_steps import Answer
 from esb.plugin.targets import Receipt
 
 _ANSWER = "INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)"
-_KNOWN = "SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.uid = ?"
+_KNOWN = f"SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = {ROW_OF_UID}"
 
 if TYPE_CHECKING:
     from esb.features.cluster.nodes.key_partitions import KeyPartitions

@@ -14,6 +14,7 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING, KEY_TAKEN_OVER
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.uid_index import row_of
 
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
@@ -21,8 +22,8 @@ AND {IS_KEY} AND l.scope >= 'once:' AND l.scope < 'once;'
 WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id LIMIT ?"""
 _READ_OWNER = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _SAVE_OWNER = "INSERT OR REPLACE INTO keyring (scope, key, node, sha256, expires) VALUES (?, ?, ?, ?, ?)"
-_WAITING = f"""SELECT m.id, l.sha256 FROM ledger l JOIN message m ON m.uid = l.message WHERE l.scope = ? AND l.key = ?
-AND m.stage = '{KEY_PENDING}'"""
+_WAITING = f"""SELECT m.id, l.sha256 FROM ledger l JOIN message m ON m.id = {row_of("l.message")}
+WHERE l.scope = ? AND l.key = ? AND m.stage = '{KEY_PENDING}'"""
 _TAKE_OVER = f"UPDATE ledger SET state = '{KEY_TAKEN_OVER}' WHERE scope = ? AND key = ?"
 _EXPIRED = f"""stage <> '' AND stage = '{KEY_PENDING}' AND NOT EXISTS (SELECT 1 FROM ledger l
 WHERE l.message = message.uid AND {IS_KEY}

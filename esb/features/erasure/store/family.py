@@ -21,6 +21,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.records import BusinessKeys
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.errors import StoreError
 from esb.features.erasure.store.subject import Subject
 from esb.message.value_rules import usual_spellings
@@ -141,7 +142,7 @@ class FamilySearch:
         if kind in ("own-event", "shared-event"):
             for member in self._subscribed.get(uid, ()):
                 self._add_copy(member, is_own=kind == "own-event")
-        for member in self._read("WHERE m.uid = ?", uid) if kind in ("own", "shared", "origin") else ():
+        for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid) if kind in ("own", "shared", "origin") else ():
             if kind == "origin":
                 self._add_with_origins(member, is_own=False)
             else:
@@ -211,7 +212,7 @@ class FamilySearch:
         if has_known_parts:  # its message has the reason of a part that failed
             for made in filter(self._names_value, self._select(_GATHERED_PARTS, member.row)):
                 self._add(made, is_own=False)
-        for made in self._read("WHERE m.uid = ?", member.gathered_into) if member.gathered_into else ():
+        for made in self._read(f"WHERE m.id = {ROW_OF_UID}", member.gathered_into) if member.gathered_into else ():
             count = self._source_of(made.row).get("gathered", {}).get("count")
             self._add(made, is_own=self._own_members[made.uid] == count)
         if member.made == "event":
