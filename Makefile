@@ -46,16 +46,15 @@ test-all: servers
 	$(MAKE) --no-print-directory test-rabbitmq-4
 
 # In one run, because the tests with servers mostly wait while the slow ones compute.
-test-rest: PROCESSES := 4
+test-rest: PROCESSES := 5
 test-rest: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow --tier server
 
-# The long crash tests run on RabbitMQ 4 in `make soak`.
+# The crash runs are repeated on RabbitMQ 4 in `make soak`.
 # These tests mostly wait, and one process needs the fewest brokers.
 test-rabbitmq-4: OF := tests/plugins tests/admin tests/features/cluster/rabbitmq tests/features/cluster/nodes
 test-rabbitmq-4: $(DEV)
-	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) \
-		--ignore-glob '*/test_cluster_crash.py' --ignore-glob '*/test_three_brokers_crash.py'
+	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) --ignore-glob '*_crash.py'
 
 # Not $(MAKE), with which `make --dry-run` would install that Python.
 test-newest-python: GOALS := test
