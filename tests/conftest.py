@@ -23,7 +23,7 @@ from support.servers.hapi import FhirServer, running_hapi
 from support.servers.kafka import Kafka, running_kafka
 from support.servers.mosquitto import Mosquitto, running_mosquitto
 from support.servers.moto import AwsServer, Moto, running_moto
-from support.servers.rabbit import Rabbit, rabbit
+from support.servers.rabbit import Rabbit
 from support.servers.seaweedfs import running_seaweedfs
 from support.servers.tls_rabbit import Guarded, guard
 
@@ -129,16 +129,17 @@ def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AwsServer]:
 
 
 @pytest.fixture(scope="session")
-def shared_rabbit(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
-    with rabbit(tmp_path_factory.mktemp("broker")) as node:
-        yield node
+def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
+    """The RabbitMQ of `broker`, with its port that demands TLS with a client certificate."""
+    with guard(tmp_path_factory.mktemp("broker")) as found:
+        yield found
 
 
 @pytest.fixture(scope="module")
-def broker(shared_rabbit: Rabbit) -> Iterator[Rabbit]:
+def broker(guarded: Guarded) -> Iterator[Rabbit]:
     """The RabbitMQ of this pytest process. A test that kills or stops it starts it again."""
-    yield shared_rabbit
-    shared_rabbit.delete_queues()  # an idle quorum queue costs processor time for the rest of the run
+    yield guarded.node
+    guarded.node.delete_queues()  # an idle quorum queue costs processor time for the rest of the run
 
 
 @pytest.fixture(scope="session")
@@ -152,13 +153,6 @@ def apicurio() -> Iterator[str]:
 def hapi() -> Iterator[FhirServer]:
     with running_hapi() as server:
         yield server
-
-
-@pytest.fixture(scope="session")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    """A second RabbitMQ, which demands TLS with a client certificate."""
-    with guard(tmp_path_factory.mktemp("guarded")) as found:
-        yield found
 
 
 @pytest.fixture(scope="session")

@@ -26,7 +26,7 @@ import yaml
 from support.bus_process import ESB, BusProcess, Peer
 from support.paths import ROOT
 from support.ports import free_port
-from support.servers.rabbit import rabbit
+from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.admin.monitoring.metrics import Metrics
@@ -378,22 +378,19 @@ async def test_the_configuration_of_the_compose_file_delivers_without_a_broker_a
     await ordered(BusProcess(tmp_path, [*ESB, *words]), port, peer)
 
 
-@pytest.mark.rabbitmq
 async def test_the_configuration_of_the_compose_file_delivers_over_rabbitmq_with_the_password_of_the_file(
-    tmp_path: Path,
+    broker: Rabbit, tmp_path: Path
 ) -> None:
     port, peer = free_port(), Peer()
     moved(tmp_path, port, peer.address)
     password = "a/b c$%41"
     (tmp_path / "secrets" / "rabbitmq_password").write_text(f"{password}\n")
-    with rabbit(tmp_path) as node:
-        node.ctl("add_user", "esb", password)
-        node.ctl("set_permissions", "esb", ".*", ".*", ".*")
-        table = tmp_path / "routes.toml"
-        table.write_text(table.read_text().replace("rabbitmq:5672", f"127.0.0.1:{node.port}"))
-        await ordered(BusProcess(tmp_path), port, peer)
-        queues = node.ctl("list_queues", "name").splitlines()
-    assert "compose.target.shop" in queues
+    broker.add_user("esb", password)
+    broker.set_permissions("esb", ".*", ".*", ".*")
+    table = tmp_path / "routes.toml"
+    table.write_text(table.read_text().replace("rabbitmq:5672", f"127.0.0.1:{broker.port}"))
+    await ordered(BusProcess(tmp_path), port, peer)
+    assert "compose.target.shop" in broker.ctl("list_queues", "name").splitlines()
 
 
 @pytest.mark.slow

@@ -69,7 +69,7 @@ SERVERS = {
         "rabbitmq-server",
         "usr/lib/rabbitmq/bin/rabbitmq-server",
         ("rabbitmq-server",),
-        ("broker", "guarded", "strict"),
+        ("broker", "guarded"),
         is_shared=True,
     ),
     "redis": Server("redis-server", "usr/bin/redis-server", ("redis-server",), ("redis_server",)),

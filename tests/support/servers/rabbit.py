@@ -18,6 +18,7 @@ from support.ports import free_port
 HOME = Path(os.environ.get("ESB_RABBITMQ_HOME", "/usr/lib/rabbitmq"))
 """Where the server is; another version is tested by naming its folder here."""
 PATIENCE = 200.0
+_DELETE = 'rabbit_amqqueue:delete(Q, false, false, <<"tests">>)'
 
 
 def program(name: str) -> str:
@@ -37,6 +38,11 @@ def _without_plugins(folder: Path) -> Path | None:
         if not is_plugin and not (folder / library.name).exists():
             (folder / library.name).symlink_to(library)
     return folder if libraries else None
+
+
+def _binary(text: str) -> str:
+    """A text as Erlang writes its bytes."""
+    return f"<<{','.join(map(str, text.encode()))}>>"
 
 
 class Rabbit:
@@ -136,14 +142,46 @@ class Rabbit:
         )  # fmt: skip
         return done.stdout
 
-    def delete_queues(self) -> None:
-        """Deletes all queues. `erl_call` starts no Erlang machine, as `rabbitmqctl` does."""
-        code = '[rabbit_amqqueue:delete(Q, false, false, <<"tests">>) || Q <- rabbit_amqqueue:list()], done.\n'
+    def evaluate(self, code: str) -> None:
+        """Runs Erlang expressions in the node. `rabbitmqctl` takes a second of processor time to start an Erlang machine,
+        and `erl_call` starts none."""
         command = ["erl_call", "-address", f"127.0.0.1:{self._dist}", "-c", (self.folder.parent / "cookie").read_text()]
         done = subprocess.run(
-            [*command, "-R", "-e"], input=code, env=self.environment, capture_output=True, text=True, timeout=180
-        )
-        assert "done" in done.stdout, done.stdout + done.stderr
+            [*command, "-R", "-e"], input=f"{code}, done.\n", env=self.environment, capture_output=True, text=True,
+            timeout=180,
+        )  # fmt: skip
+        assert done.stdout.strip() == "{ok, done}", done.stdout + done.stderr
+
+    def _call(self, function: str, *texts: str) -> None:
+        """Calls a function that takes texts and then the name of who acts."""
+        self.evaluate(f"ok = {function}({', '.join(map(_binary, (*texts, 'tests')))})")
+
+    def add_vhost(self, name: str) -> None:
+        self._call("rabbit_vhost:add", name)
+
+    def add_user(self, name: str, password: str) -> None:
+        self._call("rabbit_auth_backend_internal:add_user", name, password)
+
+    def set_permissions(self, user: str, configure: str, write: str, read: str, vhost: str = "/") -> None:
+        self._call("rabbit_auth_backend_internal:set_permissions", user, vhost, configure, write, read)
+
+    def delete_queue(self, name: str) -> None:
+        found = f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, {_binary(name)}))'
+        self.evaluate(f"{found}, {{ok, _}} = {_DELETE}")
+
+    def delete_queues(self) -> None:
+        self.evaluate(f"[{_DELETE} || Q <- rabbit_amqqueue:list()]")
+
+    @contextmanager
+    def limiting_messages(self, size: int) -> Iterator[None]:
+        """Sets `max_message_size` for new connections. RabbitMQ 3 and 4 keep it in different places."""
+        change = "application:set_env(rabbit, max_message_size, Size), persistent_term:put(max_message_size, Size)"
+        keep = "persistent_term:put(usual_message_size, application:get_env(rabbit, max_message_size))"
+        self.evaluate(f"{keep}, Size = {size}, {change}")
+        try:
+            yield
+        finally:
+            self.evaluate(f"{{ok, Size}} = persistent_term:get(usual_message_size), {change}")
 
     def stop(self) -> None:
         """A stop as an operator does it."""

@@ -1,4 +1,4 @@
-"""A RabbitMQ that only takes TLS with a certificate of ours, with a virtual host and a password that need escaping."""
+"""A RabbitMQ with a second port for TLS with a certificate of ours, and a virtual host and password that need escaping."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PASSWORD = "pass:w/rd@é%41"
 
 
 class Guarded(Struct, frozen=True):
-    """A broker that takes TLS with a client's certificate only, and the folder of the certificates."""
+    """A broker, its port that takes TLS with a client's certificate only, and the folder of the certificates."""
 
     node: Rabbit
     port: int
@@ -37,7 +37,7 @@ def guard(folder: Path) -> Iterator[Guarded]:
         f"ssl_options.keyfile = {server.key}\nssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true"
     )
     with rabbit(folder, config) as node:
-        node.ctl("add_vhost", VHOST)
-        node.ctl("add_user", "plant", PASSWORD)
-        node.ctl("set_permissions", "-p", VHOST, "plant", ".*", ".*", ".*")
+        node.add_vhost(VHOST)
+        node.add_user("plant", PASSWORD)
+        node.set_permissions("plant", ".*", ".*", ".*", VHOST)
         yield Guarded(node, port, ours.folder)

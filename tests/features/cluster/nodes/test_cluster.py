@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from uuid import uuid4
 
@@ -12,7 +12,7 @@ import aio_pika
 import pytest
 from aio_pika.abc import AbstractChannel, AbstractIncomingMessage
 from support.nodes import BEGIN, PLAIN, Node, node
-from support.servers.rabbit import Rabbit, rabbit
+from support.servers.rabbit import Rabbit
 from support.waiting import be_slow, hang, until
 
 from esb import Delivery, Reply
@@ -286,8 +286,7 @@ async def test_a_large_delivery_goes_to_no_broker_r24(broker: Rabbit, tmp_path: 
 
 @pytest.mark.rabbitmq
 async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> None:
-    with rabbit(tmp_path) as own:
-        own.stop()
+    with closing(Rabbit(tmp_path / "rabbit")) as own:
         async with node(tmp_path, own.url, PLAIN, group()) as one:
             sent = [await one.send("{}") for _ in range(50)]
             assert one.bus.services.healths["broker"].state == "degraded"
@@ -312,7 +311,7 @@ async def test_a_deleted_queue_is_declared_again_and_its_deliveries_are_resent(b
         await until(is_left)
         await one.bus.pauses.resume("target", "erp")
         for queue in ("target.erp", f"node.{one.bus.store.node}"):
-            await asyncio.to_thread(broker.ctl, "delete_queue", f"{name}.{queue}")
+            await asyncio.to_thread(broker.delete_queue, f"{name}.{queue}")
         sent = [await one.send("{}") for _ in range(20)]
         for item in sent:
             await settled(one, item.id)

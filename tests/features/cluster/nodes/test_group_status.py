@@ -168,7 +168,7 @@ async def test_a_lost_queue_is_counted_in_the_metrics(broker: Rabbit, tmp_path: 
         (one,) = await group(stack, tmp_path, broker.url, "a")
         await one.is_up()
         assert "esb_queues_gone 0.0" in Metrics().render(await one.ask("/status")).decode()
-        await asyncio.to_thread(broker.ctl, "delete_queue", f"{one.bus.config.bus.name}.target.erp")
+        await asyncio.to_thread(broker.delete_queue, f"{one.bus.config.bus.name}.target.erp")
 
         async def gone() -> bool:
             return "esb_queues_gone 1.0" in Metrics().render(await one.ask("/status")).decode()

@@ -40,7 +40,7 @@ async def forwarded(broker: Rabbit, folder: Path, name: str) -> str:
             return await one.forwarded() == 1
 
         await until(gone)
-    await asyncio.to_thread(broker.ctl, "delete_queue", queue)
+    await asyncio.to_thread(broker.delete_queue, queue)
     return sent.id
 
 

@@ -111,7 +111,7 @@ async def test_an_existing_queue_with_other_arguments_stops_only_its_own_target(
         assert "inequivalent arg" in health[f"queue.{queue}"].reason
         assert health["broker"].state == "up"
         assert await one.state(waits) == "open"
-        await asyncio.to_thread(broker.ctl, "delete_queue", queue)
+        await asyncio.to_thread(broker.delete_queue, queue)
         await all_are(one, [waits])
         await until(lambda: f"queue.{queue}" not in health or health[f"queue.{queue}"].state == "up")
 

@@ -181,8 +181,8 @@ async def test_a_user_without_the_right_to_the_queue_works_and_is_told(
     broker: Rabbit, tmp_path: Path, group: str
 ) -> None:
     earlier = rf"^(amq\.default|{group}\.(target|keys|node|lease|running|owner|control|witness|topics|dead-frames).*)$"
-    await asyncio.to_thread(broker.ctl, "add_user", group, "password")
-    await asyncio.to_thread(broker.ctl, "set_permissions", group, earlier, earlier, earlier)
+    await asyncio.to_thread(broker.add_user, group, "password")
+    await asyncio.to_thread(broker.set_permissions, group, earlier, earlier, earlier)
     async with controlled(tmp_path, f"amqp://{group}:password@127.0.0.1:{broker.port}/", PLAIN, group) as one:
         await one.send("{}")
         await until(lambda: one.targets["erp"].taken)

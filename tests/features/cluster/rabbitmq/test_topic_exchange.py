@@ -11,7 +11,7 @@ from uuid import uuid4
 import pytest
 from support.amqp_bus import channel
 from support.nodes import BEGIN, Node, node
-from support.servers.rabbit import Rabbit, rabbit
+from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Incoming
@@ -62,26 +62,22 @@ async def test_a_long_content_type_and_long_header_names_arrive_whole(
             assert headers.items() <= event.headers.items()
 
 
-@pytest.mark.rabbitmq
 async def test_an_event_that_is_too_large_is_reported_and_goes_out_when_the_limit_is_raised(
-    shop: str, tmp_path: Path
+    broker: Rabbit, shop: str, tmp_path: Path
 ) -> None:
     large, fitting = "x" * 100_001, "y" * 100_000
-    with rabbit(tmp_path, "max_message_size = 100000") as own:
-        async with subscribed(own, shop) as events:
-            async with node(tmp_path, own.url, SHOP, shop) as one:
+    async with subscribed(broker, shop) as events:
+        with broker.limiting_messages(100_000):
+            async with node(tmp_path, broker.url, SHOP, shop) as one:
                 await one.bus.inbound.inject("orders", Incoming(body=b"wide", headers={"x-note": "n" * 140_000}))
                 for body in ("first", large, fitting, "last"):
                     await one.send(body)
                 assert await bodies(events, 3) == [b"first", fitting.encode(), b"last"]
                 await until(lambda: "100001 bytes, more than max_message_size of the broker (and 1" in problems(one))
                 await until(lambda: one.bus.subscriptions.is_idle)
-            raised = "application:set_env(rabbit, max_message_size, 200000),"
-            raised += "persistent_term:put(max_message_size, 200000)."
-            await asyncio.to_thread(own.ctl, "eval", raised)
-            async with node(tmp_path, own.url, SHOP, shop) as one:
-                assert await bodies(events, 1) == [large.encode()]
-                await until(lambda: "too many for frame_max" in problems(one))
+        async with node(tmp_path, broker.url, SHOP, shop) as one:
+            assert await bodies(events, 1) == [large.encode()]
+            await until(lambda: "too many for frame_max" in problems(one))
 
 
 async def test_a_pattern_with_three_hashes_is_bound_with_fewer_and_gets_its_topics_only(

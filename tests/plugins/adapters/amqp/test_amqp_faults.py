@@ -11,7 +11,7 @@ import aio_pika
 import pytest
 from support.amqp_bus import channel, codes, publish, running, source, state, target, waiting
 from support.fault_proxy import Proxy
-from support.servers.rabbit import Rabbit, rabbit
+from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb.engine.bus import Bus
@@ -27,11 +27,11 @@ def queue() -> str:
     return f"q{uuid4().hex[:10]}"
 
 
-@pytest.fixture(scope="module")
-def strict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rabbit]:
-    """A broker that takes small messages only."""
-    with rabbit(tmp_path_factory.mktemp("strict"), "max_message_size = 50000") as node:
-        yield node
+@pytest.fixture
+def strict(broker: Rabbit) -> Iterator[Rabbit]:
+    """The broker, while it takes small messages only."""
+    with broker.limiting_messages(50_000):
+        yield broker
 
 
 def through(proxy: Proxy, text: str, broker: Rabbit) -> str:
@@ -315,8 +315,8 @@ async def test_a_right_that_is_missing_pauses_the_target_and_not_each_message_r1
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     await publish(broker, queue)
-    await asyncio.to_thread(broker.ctl, "add_user", queue, "secret-word")
-    await asyncio.to_thread(broker.ctl, "set_permissions", queue, "", "", "")
+    await asyncio.to_thread(broker.add_user, queue, "secret-word")
+    await asyncio.to_thread(broker.set_permissions, queue, "", "", "")
     more = f'user = "{queue}"\npassword = "secret:mq"\n[secrets]\nmq = "file:mq.key"'
     (tmp_path / "mq.key").write_text("secret-word")
     (tmp_path / "mq.key").chmod(0o600)
@@ -324,6 +324,6 @@ async def test_a_right_that_is_missing_pauses_the_target_and_not_each_message_r1
         sent = [await send(bus) for _ in range(4)]
         await until(lambda: bus.outbound.lanes["out"].flow.pause is not None)
         assert {code for uid in sent for code in await codes(bus, uid)} <= {"D480", "D484"}
-        await asyncio.to_thread(broker.ctl, "set_permissions", queue, "", ".*", "")
+        await asyncio.to_thread(broker.set_permissions, queue, "", ".*", "")
         await bus.pauses.resume("target", "out")
         await ended(bus, *sent)
