@@ -75,7 +75,11 @@ def list_changes(port: int) -> list[object]:
 
 
 @pytest.mark.timeout(900)
-def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("as_viewer", "as_admin"), [(1, 3), pytest.param(3, 8, marks=pytest.mark.soak)])
+def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(
+    tmp_path: Path, as_viewer: int, as_admin: int
+) -> None:
+    """The numbers are requests for each operation."""
     port = free_port()
     (tmp_path / "routes.toml").write_text(CONFIG.format(port=port) + USERS)
     running_bus = BusProcess(tmp_path, env={"ADMIN_KEY": KEY})
@@ -85,11 +89,11 @@ def test_no_request_that_the_document_allows_causes_a_server_error_with_or_witho
         (tmp_path / "openapi.json").write_text(json.dumps(fetch(port, "/openapi.json")))
         journal = list_changes(port)
         run_schemathesis(tmp_path, port, 1)
-        run_schemathesis(tmp_path, port, 3, "-H", f"Authorization: Bearer {key_of('vera')}")
+        run_schemathesis(tmp_path, port, as_viewer, "-H", f"Authorization: Bearer {key_of('vera')}")
         assert list_changes(port) == journal
         assert fetch(port, "/status")["accepting"]
         harmless = ("--exclude-path", "/drain", "--exclude-path", "/backup")
-        run_schemathesis(tmp_path, port, 8, "-H", f"Authorization: Bearer {key_of('ada')}", *harmless)
+        run_schemathesis(tmp_path, port, as_admin, "-H", f"Authorization: Bearer {key_of('ada')}", *harmless)
     finally:
         code = running_bus.stop()
     assert code == 0

@@ -14,7 +14,14 @@ from typing import Any, TypeVar
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 from support import held_items
 from support.store_builders import NOW, attempt, check_books, delivery, message, opened
 
@@ -288,7 +295,7 @@ class Outbox(RuleBasedStateMachine):
         shutil.rmtree(self.place, ignore_errors=True)
 
 
-Outbox.TestCase.settings = settings(
-    max_examples=40, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
-)
-TestOutbox = Outbox.TestCase
+@pytest.mark.parametrize("examples", [15, pytest.param(40, marks=pytest.mark.soak)])
+def test_any_sequence_of_steps_keeps_the_rules_of_the_outbox(examples: int) -> None:
+    limits = settings(max_examples=examples, stateful_step_count=30, suppress_health_check=list(HealthCheck))
+    run_state_machine_as_test(Outbox, settings=limits)

@@ -185,7 +185,8 @@ async def run_rounds(folder, hapi, postgresql, rounds, *, asks=True, batch="", w
     ("rounds", "batch", "words"),
     [
         (1, "batch = { count = 2 }", ("--workers", "2")),
-        (10, "", ()),
+        (2, "", ()),
+        pytest.param(10, "", (), marks=pytest.mark.soak),
     ],
 )
 async def test_each_message_arrives_once_and_nothing_is_parked_r16(tmp_path, hapi, postgresql, rounds, batch, words):

@@ -45,9 +45,10 @@ async def readable(bus: Harness, backup: Path) -> dict[str, set[str]]:
 
 
 async def shown(bus: Harness) -> dict[str, object]:
-    """Each message with its body."""
+    """Each message with its body, in which nothing is hidden."""
     control, messages = create_control_bus(bus.bus), await bus.bus.store.query(message_queries.messages, limit=1000)
-    return {item.uid: (await show_message(control, {"id": item.uid, "body": "1"}))["body"] for item in messages}
+    request = {"body": "1", "unmask": "to compare"}
+    return {item.uid: (await show_message(control, {"id": item.uid, **request}))["body"] for item in messages}
 
 
 async def test_no_file_has_a_value_that_went_through_any_pattern_or_outcome(tmp_path: Path) -> None:

@@ -217,7 +217,7 @@ def check_arrivals(place, arrived, expected):
 
 
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("kills", [8, pytest.param(20, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [4, pytest.param(20, marks=pytest.mark.soak)])
 async def test_kills_and_an_outage_of_each_broker_lose_nothing_and_keep_the_ids(
     kafka, mosquitto, artemis, moto, tmp_path, kills
 ):

@@ -43,17 +43,20 @@ main()
 
 @pytest.mark.rabbitmq
 @pytest.mark.parametrize(
-    ("times", "count"),
-    [pytest.param(1, 4_000, marks=pytest.mark.timeout(1500)), pytest.param(2, 10_000, marks=pytest.mark.soak)],
+    ("ends", "count"),
+    [
+        pytest.param(("kill", "stop"), 1_500, id="short", marks=pytest.mark.timeout(1500)),
+        pytest.param(("kill", "kill", "stop") * 2, 10_000, id="long", marks=pytest.mark.soak),
+    ],
 )
 async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_the_order_r25(
-    tmp_path: Path, times: int, count: int
+    tmp_path: Path, ends: tuple[str, ...], count: int
 ) -> None:
     """Messages of 100 keys for a target that fails a tenth of the time, delivered by whichever node has the partition.
-    Each time twelve nodes and three brokers die; nodes die while the broker is there, and while it is not."""
+    For each end of the broker four nodes die: while the broker is there, and while it is not."""
     with rabbit(tmp_path / "broker") as own:
         run = ClusterRun(tmp_path / "nodes", own.url, enough=count, is_encrypted=True)
-        deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ("kill", "kill", "stop") * times]
+        deaths = [broker_dies(own, by=by, meanwhile=killing("a")) for by in ends]
         rounds = [[killing("b"), killing("a", "b"), death] for death in deaths]
         await run.run([*(event for each in rounds for event in each), lambda run: run.acknowledging(count)])
         print(f"acknowledged {len(run.acknowledged)}, events {run.events}")

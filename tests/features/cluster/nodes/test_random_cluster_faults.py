@@ -27,8 +27,12 @@ from esb.testing.harness import Double
 pytestmark = pytest.mark.slow
 
 FAST = '[retry.patient]\ntransient = {{ first = "5ms", cap = "20ms", jitter = "50%" }}\n'
-SEEDS = range(int(os.environ.get("ESB_SEEDS", "4")))
-"""More of them find rarer faults: `ESB_SEEDS=200`, a second each."""
+SEEDS = [
+    0,
+    1,
+    *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, int(os.environ.get("ESB_SEEDS", "4")))),
+]
+"""More of them find rarer faults: `ESB_SEEDS=200` with `--tier soak`, a second each."""
 
 
 @pytest.fixture(autouse=True)
