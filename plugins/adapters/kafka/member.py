@@ -48,8 +48,8 @@ _SETTINGS: Final = {
     "partition.assignment.strategy": "range,roundrobin",
     "fetch.wait.max.ms": 100,
     "fetch.queue.backoff.ms": 10,
-    "fetch.max.bytes": 8_388_608,
-    "queued.max.messages.kbytes": 8192,
+    "fetch.max.bytes": 4_194_304,
+    "queued.max.messages.kbytes": 4096,
     "queued.min.messages": 10_000,
 }
 _REBALANCING: Final = (

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 from uuid import uuid4
 
 import aio_pika
 import pytest
 from esb_plugins.adapters.amqp import source, window
+from esb_plugins.adapters.amqp.client import HEARTBEAT_FRAME, MAX_SILENT_BEATS, Client
 from esb_plugins.adapters.amqp.window import RecentSizes, choose_prefetch
 from support.amqp_bus import channel, waiting
 from support.plugin_context import FakeServices, make_context, options_of
@@ -51,13 +53,26 @@ def test_only_a_lone_consumer_with_a_backlog_follows_the_sizes(current, fitting,
     assert choose_prefetch(current, fitting, ready=ready, consumers=consumers) == chosen
 
 
+async def test_a_client_that_does_not_read_sends_heartbeats_and_expects_none():
+    client, transport = Client(), Mock()
+    client.connection_made(transport)
+    client.set_reading(False)
+    client._beat_interval = 0.001
+    client._send_heartbeat()
+    await until(lambda: transport.write.call_count > 2 * MAX_SILENT_BEATS)
+    assert transport.write.call_args.args[0].startswith(HEARTBEAT_FRAME)
+    assert not client.ended.done()
+    client.set_reading(True)
+    assert "no heartbeat" in str(await client.ended)
+
+
 @asynccontextmanager
-async def filled(broker, bodies, kind="classic", query="", **options):
+async def filled(broker, bodies, kind="classic", **options):
     name = f"q{uuid4().hex[:10]}"
     async with channel(broker) as made:
         await made.declare_queue(name, durable=True, **KINDS[kind])
         await asyncio.gather(*(made.default_exchange.publish(aio_pika.Message(body), name) for body in bodies))
-        given = options_of(source.SOURCE, url=f"amqp://127.0.0.1:{broker.port}/{query}", queue=name, **options)
+        given = options_of(source.SOURCE, url=f"amqp://127.0.0.1:{broker.port}/", queue=name, **options)
         yield name, source.Queue(given, make_context(FakeServices()))
         await made.queue_delete(name)
 
