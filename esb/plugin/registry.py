@@ -97,7 +97,7 @@ class Registry(Struct, frozen=True, kw_only=True):
     def plugin_packages(self) -> set[str]:
         """The top-level names of the modules of all plugins that esb does not ship."""
         installed = [item.file.partition(":")[0] for item in self.plugins if item.distribution]
-        local = [getattr(item, "__module__", None) or getattr(item, "__name__", "") for item in self.modules.values()]
+        local = [getattr(item, "__module__", getattr(item, "__name__", "")) for item in self.modules.values()]
         return {name.partition(".")[0] for name in (*installed, *local) if not is_shipped_file(name)}
 
     def numberings(self) -> dict[str, Numbering]:
