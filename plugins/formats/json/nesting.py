@@ -14,9 +14,14 @@ _OTHER_BYTES: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 _CURLY_TO_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 
 
+def count_byte(body: bytes, byte: bytes) -> int:
+    """How often a rare byte occurs. `replace` jumps from one to the next, and is several times faster than `count`."""
+    return len(body) - len(body.replace(byte, b"")) if len(body) < _PIECE_BYTES else body.count(byte)
+
+
 def is_deeper(body: bytes, depth: int) -> bool:
     """Whether brackets nest deeper than `depth`. For invalid JSON the result can be either."""
-    if body.count(b"[") + body.count(b"{") <= depth:
+    if count_byte(body, b"[") + count_byte(body, b"{") <= depth:
         return False
     structure = b"".join(_structure(body))
     brackets = b"".join(structure.split(b'"')[::2]).translate(_CURLY_TO_SQUARE)

@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 from esb_plugins.formats.json.faults import find_fault, locate, name_cause
-from esb_plugins.formats.json.nesting import is_deeper
+from esb_plugins.formats.json.nesting import count_byte, is_deeper
 from msgspec import Struct
 
 from esb import DecodeError
@@ -130,10 +130,9 @@ class Reader:
         if self._keep_last:
             return tree
         # The fast parser drops all but the last of equal keys. As many keys as colons: none was dropped.
-        keys = _count_keys(tree)
-        if keys == body.count(b":") or (
-            keys == body.count(b'":') and not any(colon in body for colon in _SPACED_COLONS)
-        ):
+        colons = count_byte(body, b":")
+        keys = _count_keys(tree, colons)
+        if keys == colons or (keys == body.count(b'":') and not any(colon in body for colon in _SPACED_COLONS)):
             return tree
         return self._parse_slowly(body, self._parse_strict, escapes=False)
 
@@ -207,21 +206,21 @@ def _number_fault(max_number: int) -> _Fault:
     return _Fault("M212", f"a number of over {max_number} digits (option max_number)")
 
 
-def _count_keys(tree: Any) -> int:
-    """The number of keys in all objects of the tree."""
+def _count_keys(tree: Any, most: int) -> int:
+    """The number of keys in all objects of a tree that has `most` at most. The values of the innermost objects are not
+    looked at when that number is reached."""
     keys = 0
-    containers = [tree]
+    containers: list[Any] = [(tree,)]
     for container in containers:  # the list grows during the loop
-        kind = type(container)
-        if kind is dict:
-            keys += len(container)
-            container = container.values()
-        elif kind is not list:
-            continue
-        for value in container:
+        for value in container.values() if type(container) is dict else container:
             kind = type(value)
-            if kind is dict or kind is list:
+            if kind is dict:
+                keys += len(value)
                 containers.append(value)
+            elif kind is list:
+                containers.append(value)
+        if keys == most:
+            break
     return keys
 
 

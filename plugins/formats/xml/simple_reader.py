@@ -1,8 +1,9 @@
 """Reads simple documents without building elements, which takes about half of the time.
 
 A simple document has only elements and attributes with ASCII names without a prefix, texts only in elements without
-children, and namespaces only on its root. Everything else, and everything that is not well-formed, is left to `parser`
-and `reader`: they give the same tree, or name the fault.
+children, and namespaces only on its root. The root may have a prefix, alone or together with all other elements.
+Everything else, and everything that is not well-formed, is left to `parser` and `reader`: they give the same tree, or
+name the fault.
 
 The reader learns the shapes of the documents that it reads tag by tag. A document of a known shape is read by its
 `ShapePattern`, which is several times faster again. So earlier traffic decides which code reads a document, and samples
@@ -37,10 +38,11 @@ _NAMESPACES: Final = re.compile(
 _TAG: Final = re.compile(rf"({_NAME})((?:{_ATTRIBUTE.pattern})*)[ \t\n]*(?P<empty>/?)", re.ASCII)
 _PROLOG: Final = re.compile(
     rb"""(?:<\?xml version=(["'])1\.0\1(?: encoding=(["'])(?:UTF-8|utf-8|(?P<other>[A-Za-z][\w.-]*))\2)?"""
-    rb"""(?: standalone=(["'])(?:yes|no)\4)? ?\?>)?[ \t\r\n]*(?=<(?P<root>%b))""" % _NAME.encode()
+    rb"""(?: standalone=(["'])(?:yes|no)\4)? ?\?>)?[ \t\r\n]*(?=<(?:(?P<prefix>%b):)?(?P<root>%b))"""
+    % (_NAME.encode(), _NAME.encode())
 )
 _INDENT: Final = re.compile(r">[ \t\n]+<")
-_CONTROL_BYTES: Final = bytes(byte for byte in range(32) if byte not in b"\t\n\r")
+_CONTROL_TO_ZERO: Final = bytes(byte >= 32 or byte in b"\t\n\r" for byte in range(256))
 _OTHER_ENTITY: Final = re.compile(r"&(?!(?:lt|gt|quot|apos|amp);)")
 _END: Final = "<"
 """Sentinel behind the last piece of a document. No piece can equal it."""
@@ -90,9 +92,12 @@ class SimpleReader:
             if (prolog := _PROLOG.match(body)) is None:
                 raise NotSimple
         text = _simple_text(body[prolog.end() :])
-        if "xmlns" in text[: text.find(">")]:
-            text = self._without_namespaces(text)
         root = prolog["root"].decode()
+        if prolog["prefix"]:
+            prefix = f"{prolog['prefix'].decode()}:"
+            text = self._without_namespaces(_without_prefix(text, prefix, root), prefix)
+        elif "xmlns" in text[: text.find(">")]:
+            text = self._without_namespaces(text, "")
         if pattern := self.patterns.get(root):
             try:
                 tree = pattern.document(text)
@@ -148,12 +153,12 @@ class SimpleReader:
         self.patterns[root], self._shapes[root] = pattern, (shape, spelling)
         self._chars_to_learning += self._pause * pattern.size
 
-    def _without_namespaces(self, text: str) -> str:
-        """The text without the declarations of namespaces in its root. Raises NotSimple."""
+    def _without_namespaces(self, text: str, prefix: str) -> str:
+        """The text without the declarations of namespaces in its root, which had this prefix. Raises NotSimple."""
         found = _NAMESPACES.match(text)
         if found is None or text.count("=", 0, text.find("<", 1)) > self._max_attributes:
             raise NotSimple
-        if not _are_namespaces(found[1]):
+        if not _are_namespaces(found[1], prefix):
             raise NotSimple
         return text[: found.start(1)] + text[found.end() :]
 
@@ -216,7 +221,7 @@ class SimpleReader:
 
 def _simple_text(body: bytes) -> str:
     """The text of a root element, with the line ends that XML prescribes."""
-    if len(body.translate(None, _CONTROL_BYTES)) != len(body):
+    if 0 in body.translate(_CONTROL_TO_ZERO):
         raise NotSimple
     try:
         text = body.decode()
@@ -232,16 +237,28 @@ def _simple_text(body: bytes) -> str:
     return text.rstrip(WHITESPACE)
 
 
+def _without_prefix(text: str, prefix: str, root: str) -> str:
+    """The text without the prefix of its root. Raises NotSimple when only some other tags have it: without it, a start
+    tag could fit a wrong end tag."""
+    plain = text.replace(f"</{prefix}", "</").replace(f"<{prefix}", "<")
+    tags = (len(text) - len(plain)) // len(prefix)
+    is_root_alone = tags == 2 and text.endswith(f"</{prefix}{root}>")
+    if not (is_root_alone or tags == text.count("<")) or f"<{prefix}/" in text:
+        raise NotSimple
+    return plain
+
+
 def _most_attributes(shape: Shape) -> int:
     own = sum(key[0] == "@" for key in shape.entries)
     return max([own, *map(_most_attributes, shape.entries.values())])
 
 
 @lru_cache(maxsize=64)
-def _are_namespaces(declarations: str) -> bool:
-    """Whether the parser takes all of these attributes as declarations of namespaces."""
+def _are_namespaces(declarations: str, prefix: str) -> bool:
+    """Whether the parser takes all of these attributes as declarations of namespaces, and finds the prefix in them."""
+    parser = etree.XMLParser(**parser_options(content_only=True))
     try:
-        root = etree.fromstring(f"<a {declarations}/>".encode(), etree.XMLParser(**parser_options(content_only=True)))
+        root = etree.fromstring(f"<{prefix}a {declarations}/>".encode(), parser)
     except etree.XMLSyntaxError:
         return False
     return not root.attrib

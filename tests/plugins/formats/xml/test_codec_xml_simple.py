@@ -30,6 +30,9 @@ SIMPLE = [
     b'\xef\xbb\xbf<?xml version="1.0"?><!DOCTYPE a><a>1</a>',
     b'<a id="1" xmlns="urn:x" nr="2"><b/></a>',
     b"<a><a><a>1</a></a><a>2</a></a>",
+    b'<p:a xmlns:p="urn:p" id="1"><p:b>p:1</p:b><p:c><p:b/></p:c></p:a>',
+    b'<p:a xmlns:p="urn:p" xmlns="urn:x"><b>1</b><a>2</a></p:a>',
+    b'<p:a xmlns:p="urn:p"/>',
 ]
 PIECES = [
     *"<>/&;\"'= \t\r\n:!?-[]a1é\0\x0b\x7f\x85\u2028\ufffe",
@@ -44,6 +47,9 @@ PIECES = [
         ' xmlnsx="1"',
         ' xml:lang="de"',
         "xmlns",
+        "p:",
+        "<p:b>",
+        "</p:b>",
     ),
 ]
 
@@ -116,6 +122,22 @@ def is_read_by_pattern(reader: SimpleReader, text: str) -> bool:
 def test_the_fast_path_reads_a_simple_document_as_the_same_tree(body: bytes) -> None:
     short, whole = outcomes(body)
     assert short == whole
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "<p:a{}><p:b>1</b></p:a>",
+        "<p:a{}><p:b>1<p:/b></p:a>",
+        "<p:a{}><b>1</p:b></a>",
+        "<p:a{}><p:b/><b/></p:a>",
+        "<q:a{}/>",
+        "<p:a><p:b{}/></p:a>",
+    ],
+)
+def test_a_prefix_that_hides_a_fault_is_left_to_the_parser(text: str) -> None:
+    short, whole = outcomes(text.format(' xmlns:p="urn:p"').encode())
+    assert short is None and whole.startswith("refused")
 
 
 @pytest.mark.slow
