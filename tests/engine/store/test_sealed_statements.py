@@ -36,7 +36,7 @@ READABLE = {
     "item": "step",
     "timer": "kind ref",
     "account": "book name entry",
-    "account_total": "book name entry",
+    "account_sum": "book name entry",
     "waiting": "target",
     "crash": "kind key",
     "pause": "scope name by cause",

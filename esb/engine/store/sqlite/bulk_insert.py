@@ -44,6 +44,8 @@ class BulkInsert:
             some = rows[at : at + MAX_STATEMENT_ROWS]
             if len(some) == 1:
                 db.execute(self._single, some[0])
+            elif len(some) == 2:  # the two bodies of one message: finding their shape costs more than it saves
+                db.executemany(self._single, some)
             else:
                 self._insert_some(db, some)
 

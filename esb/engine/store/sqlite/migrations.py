@@ -28,9 +28,13 @@ ORDER BY type <> 'table', sql IS NOT NULL, rowid"""
 """The table, the index of its UNIQUE, and then its other indexes and its triggers."""
 
 
-def _add_governance(db: sqlite3.Connection) -> None:
-    for statement in split_statements(SCHEMA_FILE.with_name("governance.sql").read_text()):
+def _run_script(db: sqlite3.Connection, name: str) -> None:
+    for statement in split_statements(SCHEMA_FILE.with_name(name).read_text()):
         db.execute(statement)
+
+
+def _add_governance(db: sqlite3.Connection) -> None:
+    _run_script(db, "governance.sql")
     chain_older_records(db)
 
 
@@ -51,6 +55,11 @@ def _index_uids(db: sqlite3.Connection) -> None:
         db.execute("DELETE FROM old_message WHERE id <= (SELECT max(id) FROM message)")
     for statement in ("DROP TABLE old_message", *triggers):
         db.execute(statement)
+
+
+def _dirty_fewer_pages(db: sqlite3.Connection) -> None:
+    _index_uids(db)
+    _run_script(db, "account_sums.sql")
 
 
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
@@ -132,7 +141,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     SCHEMA_FILE.with_name("tables.sql").read_text(),
     _add_governance,
     SCHEMA_FILE.with_name("facts.sql").read_text(),
-    _index_uids,
+    _dirty_fewer_pages,
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -222,7 +231,7 @@ def migrate_uncommitted(db: sqlite3.Connection) -> None:
     _add_functions(db, cipher_of(db))
     db.execute("BEGIN IMMEDIATE")
     for number in range(db.execute("PRAGMA user_version").fetchone()[0], schema_version()):
-        if MIGRATIONS[number - 1] is not _index_uids:  # it would copy all messages
+        if MIGRATIONS[number - 1] is not _dirty_fewer_pages:  # it would copy all messages
             _apply(db, number)
     uid_index.add_stand_ins(db)
     db.execute("PRAGMA query_only = 1")
