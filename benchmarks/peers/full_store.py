@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 import os
 import shutil
 import subprocess
@@ -110,4 +111,5 @@ async def fill(table: Path, count: int) -> None:
 
 
 if __name__ == "__main__":
+    logging.disable(logging.WARNING)  # large batches hold the event loop
     uvloop.run(fill(Path(sys.argv[1]).resolve(), int(sys.argv[2])))

@@ -54,13 +54,15 @@ class Mark:
 
 def processes(leader: int) -> Iterator[tuple[Path, list[str]]]:
     """A process with its children and its group, each with the fields of its `stat` behind the name."""
-    for entry in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = entry.read_text().rpartition(")")[2].split()
-        except OSError:
+    for folder in Path("/proc").iterdir():
+        if not folder.name.isdecimal():
             continue
-        if str(leader) in (entry.parent.name, fields[1], fields[2]):
-            yield entry.parent, fields
+        try:
+            fields = (folder / "stat").read_text().rpartition(")")[2].split()
+        except OSError:  # it has ended
+            continue
+        if str(leader) in (folder.name, fields[1], fields[2]):
+            yield folder, fields
 
 
 def cpu_seconds(leader: int) -> float:
