@@ -96,6 +96,10 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     bytes. Without it they are always sent."""
     memory_of: Callable[[Any], Any] | None = None
     """The `memory` for `encode` after a map, or after a read of another format. It gets the `Decoded` of that read."""
+    for_paths: Callable[[Collection[str]], Any] | None = None
+    """A codec for a route that uses only some fields at the top of the tree, or None. It gets the first name of each
+    path below `body`, and the literal of each `FORMAT(body, "...")`. Its trees have all names, but may lack the values
+    of the others; `encode` must still write those, from the `memory`."""
     whole: bool = False
     """A body is read to its end before its first part is used, because the end can make it invalid."""
     divides: Callable[[str], bool] | None = None
@@ -115,7 +119,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The first rows of a packed body as text, from its chunks. Rejected rows that come back are recognised by it."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "memory_of": _METHOD,
+        "memory_of": _METHOD, "for_paths": _METHOD,
         "keeps": _KEEPS, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
         "columns": _NAMES, "encoding": _TEXT, "divides": _METHOD, "preview": _METHOD,
     }  # fmt: skip

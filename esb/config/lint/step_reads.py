@@ -46,6 +46,11 @@ class StepReads(ReadCollector):
         self._environment = environment
         self._map_count = 0
 
+    @property
+    def has_skipped_maps(self) -> bool:
+        """Whether there were too many uses of maps to follow them all."""
+        return self._map_count > _MAX_MAPS
+
     def add_step(self, step: StepSpec) -> None:
         for path, value in leaves(step.options):
             self.place = (*step.place, step.component.name if path[0] == step.component.main else path[0], *path[1:])

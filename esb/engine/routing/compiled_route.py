@@ -83,6 +83,7 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     fold_members: FoldMembers
     reads: tuple[Read, ...] = ()
     """The fields of the body that it reads."""
+    spec: StepSpec
 
 
 class Placeholder(Struct, frozen=True):
@@ -198,6 +199,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """The business keys of each part."""
     numberings: Mapping[str, Numbering] = {}
     """The formats with control numbers, by media type."""
+    short_read: CompiledStep | None = None
+    """Stands for the first step, a read, and builds only the fields that the route uses."""
 
     @cached_property
     def mask(self) -> Mask:
@@ -273,7 +276,7 @@ class RouteCompiler:
     ) -> None:
         self._numberings = numberings
         self._config = config
-        self._environment = environment
+        self.environment = environment
         self._opener = opener
         self.stack = stack
         self._targets: dict[str, CompiledTarget] = {}
@@ -312,7 +315,7 @@ class RouteCompiler:
             blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
             config_hash=self._config.hash,
             namespaces=self._config.namespaces,
-            format=self._environment.format,
+            format=self.environment.format,
             targets=targets,
             is_ordered=any(one.order_by is not None for name, one in self._config.targets.items() if name in targets),
             passes_headers=self._config.passes_headers,
@@ -351,7 +354,7 @@ class RouteCompiler:
 
     async def _compile_router(self, spec: RouteSpec) -> Router:
         def build() -> Router:
-            return Router(self._environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+            return Router(self.environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
 
         return build() if len(spec.cases) < MANY_CASES else await asyncio.to_thread(build)
 
@@ -370,7 +373,7 @@ class RouteCompiler:
             else:
                 items.append(
                     CompiledChoice(
-                        names=self._environment.compile_template(choice.selector), slip=choice.slip, allowed=dict(ready)
+                        names=self.environment.compile_template(choice.selector), slip=choice.slip, allowed=dict(ready)
                     )
                 )
         return tuple(items)
@@ -420,7 +423,7 @@ class RouteCompiler:
         if choose is None:
             return None
         programs = {
-            path: (self._environment.compile_template(text), QUOTING[type(text)])
+            path: (self.environment.compile_template(text), QUOTING[type(text)])
             for path, text in iter_templates(spec.options)
         }
         return lambda values: choose(
@@ -431,8 +434,8 @@ class RouteCompiler:
         """The placeholders of the target and of its members, since any member may get the delivery, and of its
         question."""
         specs = [spec, *filter(None, map(self._config.targets.get, spec.linked_targets))]
-        options = [*(part.options for part in specs), question_body(spec, self._environment)]
-        found = [item for part in options for item in iter_placeholders(part, self._environment)]
+        options = [*(part.options for part in specs), question_body(spec, self.environment)]
+        found = [item for part in options for item in iter_placeholders(part, self.environment)]
         parts = {item.key: [part for other in found if other.key == item.key for part in other.parts] for item in found}
         return tuple({item.key: replace(item, parts=tuple(parts[item.key])) for item in found}.values())
 
@@ -450,7 +453,7 @@ class RouteCompiler:
         )
 
     def _compile_key(self, text: str) -> KeyTemplate:
-        return KeyTemplate(self._environment.compile_template(text), self._environment.format)
+        return KeyTemplate(self.environment.compile_template(text), self.environment.format)
 
     async def _compile_steps(
         self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
@@ -476,16 +479,17 @@ class RouteCompiler:
             raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
         return CompiledStep(
             name=spec.component.name,
+            spec=spec,
             title=_title(spec),
             kind=kind,
             step=with_new_names(step, Fold if kind == "fold" else RemoteStep) if kind in ("fold", "remote") else step,
-            condition=None if spec.condition is None else self._environment.compile(spec.condition),
+            condition=None if spec.condition is None else self.environment.compile(spec.condition),
             bad=spec.bad,
             effect=spec.effect,
             codec_traits=spec.codec_traits,
             members=members,
             fold_members=fold_members,
-            reads=reads_of_step(spec, self._config, self._environment, members),
+            reads=reads_of_step(spec, self._config, self.environment, members),
             foreign=members.foreign,
             blocking=spec.component.blocking or members.blocking or "packed" in spec.codec_traits,
             request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}

@@ -21,6 +21,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.short_read import with_short_read
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import save_definition
 from esb.engine.store.outbox import engine_queries
@@ -56,7 +57,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
         if spec.name in config.stopped_routes:
             continue
         try:
-            compiled = await compiler.compile_route(spec)
+            compiled = with_short_read(await compiler.compile_route(spec), config, compiler.environment)
         except ConfigError as error:
             problems.extend(error.problems)
         else:

@@ -26,7 +26,7 @@ from esb.engine.routing.message_keys import SPLIT_HINT, fill_business_keys, fill
 from esb.engine.routing.probe_mark import NOT_SENT, mark_headers
 from esb.engine.routing.recipient_list import RecipientList
 from esb.engine.routing.route_reads import CASES
-from esb.engine.routing.row_use import note_missed
+from esb.engine.routing.row_use import DRY_RUN, note_missed
 from esb.engine.routing.step_runner import (
     NO_PLACE,
     OUTCOME_STATES,
@@ -104,6 +104,11 @@ def _worst_state(states: Sequence[Fate | None]) -> Fate | None:
     """The state that needs attention, else the first one; None when only the deliveries decide."""
     known = [fate for fate in states if fate is not None]
     return next((fate for fate in known if fate[0] in HELD_STATES), known[0] if known else None)
+
+
+def _is_inspected(context: PlanContext) -> bool:
+    """Whether more than the route may look at the tree: a listener, a dry run, or the target of a test message."""
+    return context.listener is not None or DRY_RUN.get() is not None or PROBE_HEADER in context.headers
 
 
 def scope_of(var: Mapping[str, Any], zone: ZoneInfo, route: CompiledRoute, message: Message) -> MessageScope:
@@ -415,7 +420,9 @@ class Planner:
         if message.hops > MAX_HOPS:
             raise PlanEnded("dead", f"loop: more than {MAX_HOPS} hops")
         try:
-            if self._leading_steps:
+            if route.short_read is not None and not _is_inspected(context):
+                message = self._steps.run((route.short_read,), [message], context)[0]
+            elif self._leading_steps:
                 message = self._steps.run(self._leading_steps, [message], context)[0]
             key, keys = self._compute_keys(message, once, context) if self._has_keys else (once, {})
         except (PlanEnded, Invalid):

@@ -7,7 +7,7 @@ convert it. `receiver` and `sender` have the rules of acknowledgements for an ad
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -20,7 +20,7 @@ from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, spl
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
 from esb_plugins.formats.hl7.originals import Original, Source
 from esb_plugins.formats.hl7.paths import hl7
-from esb_plugins.formats.hl7.reader import BatchReader, read_message, read_segments
+from esb_plugins.formats.hl7.reader import BatchReader, read_message, read_segments, read_used_segments
 from esb_plugins.formats.hl7.samples import ADMISSION
 from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_time
@@ -183,8 +183,9 @@ class Hl7Codec:
         "TXA.11", "TXA.22", "TXA.23", "SCH.12", "SCH.13", "SCH.16", "SCH.20", "FT1.20", "FT1.21", "STF", "Z??",
     )  # fmt: skip
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, used: frozenset[str] | None = None) -> None:
         self._options = options
+        self._used = used
         self._is_xml = options.form == "xml"
         self._build: TreeBuilder = grouped_tree if options.groups else message_tree
         self._only_cr = options.newline == "\r"
@@ -194,6 +195,15 @@ class Hl7Codec:
             self._read_xml, self._write_xml = read_xml, write_xml
         self._charsets = Charsets(str(options.encoding or "utf-8").removesuffix("-sig"), options.use_msh_18)
         self.media_type = "application/xml" if self._is_xml else Header.MEDIA_TYPE
+
+    def for_paths(self, paths: Collection[str], /) -> Hl7Codec | None:
+        """A codec that builds only the segments of these paths, in a body that is one message."""
+        options = self._options
+        if self._is_xml or options.many or options.groups or options.exact:
+            return None
+        if MESSAGES in paths or any(mark in path[:3] for path in paths for mark in "*?"):
+            return None
+        return Hl7Codec(options, frozenset(path[:3] for path in paths))
 
     def decode(self, body: bytes, /) -> Decoded:
         """The tree of one message, or `{"messages": [...]}` with the segments of the envelope."""
@@ -207,7 +217,10 @@ class Hl7Codec:
             return self._decoded(self._read_xml(body, batch, self._build, many=many))
         messages, lines = [], None
         for block in batch.messages(blocks_of(body, only_cr=self._only_cr), self._charsets):
-            message, lines = self._read_message(block)
+            if self._used is not None and len(block.raw) == len(body):
+                message, lines = read_used_segments(block, self._charsets, self._used)
+            else:
+                message, lines = self._read_message(block)
             messages.append(message)
         is_single = len(messages) == 1 and not batch.envelope
         return self._decoded(batch.tree(messages, many=many), body, lines if is_single else None)
@@ -240,11 +253,16 @@ class Hl7Codec:
         if not isinstance(memory, (Original, Source)):
             memory = Original(None)
         tree = memory.annotate(tree)
-        if self._is_xml:
-            return self._write_xml(tree)
+        if isinstance(memory, Original) and memory.lacks_segments:
+            if not self._is_xml and (written := self._writer(tree, memory).write_among_unread(tree)):
+                return written
+            tree, memory = memory.completed(tree)
+        return self._write_xml(tree) if self._is_xml else self._writer(tree, memory).write(tree)
+
+    def _writer(self, tree: Any, memory: Original | Source) -> Writer:
         is_inherited = self._options.encoding is None and self._options.use_msh_18
         charsets = (is_inherited and memory.charsets) or self._charsets
-        return Writer(charsets, self._options.newline, memory.lines_for(tree)).write(tree)
+        return Writer(charsets, self._options.newline, memory.lines_for(tree))
 
     def memory_of(self, origin: Decoded | Part) -> Source:
         """The memory for a tree that was made of another one, which can have segments in any format."""

@@ -87,7 +87,8 @@ class Block(NamedTuple):
 class Lines(NamedTuple):
     """A decoded block: the `texts` of its segments, their line `ends`, and the bytes before the first segment.
     `is_windows`: it has letters of Windows under the name of ISO 8859. `snapshot` has the fields that were read from
-    the texts, as bytes, so that no change of a tree reaches them; it is empty when they are not known."""
+    the texts, by their index, as bytes, so that no change of a tree reaches them; it is empty when they are not
+    known. `built` has the indexes of the segments in the tree, when the read has left others out."""
 
     lead: bytes
     texts: Sequence[str]
@@ -95,6 +96,7 @@ class Lines(NamedTuple):
     separators: Separators
     is_windows: bool = False
     snapshot: bytes = b""
+    built: Sequence[int] = ()
 
 
 def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Block]:

@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from esb_plugins.formats.hl7.blocks import Lines, blocks_of
+from esb_plugins.formats.hl7.blocks import Block, Lines, blocks_of
 from esb_plugins.formats.hl7.charsets import Charsets
+from esb_plugins.formats.hl7.reader import read_message
 from esb_plugins.formats.hl7.spelling import SPELLING, Spellings
 from esb_plugins.formats.hl7.trees import MESSAGES, listed
 from esb_plugins.formats.hl7.writer import original_lines
@@ -28,6 +29,7 @@ class Original:
         only_cr: bool = False,
     ) -> None:
         self._kept = lines
+        self.lacks_segments = lines is not None and bool(lines.built)
         self.charsets = charsets
         self._tree = tree
         self._body = body
@@ -43,6 +45,12 @@ class Original:
     def _spellings(self) -> Spellings:
         is_ordinary = 0 < self._body.count(b"|^~\\&") == self._body.count(b"\\") and self._body.isascii()
         return Spellings.of(None if is_ordinary else self._tree)
+
+    def completed(self, tree: dict[str, Any]) -> tuple[dict[str, Any], Original]:
+        """A changed tree with the segments that the read has left out, and the original that has them all."""
+        whole, lines = read_message(Block(self._body, 1, self._only_cr), self.charsets or Charsets())
+        unread = {name: whole[name] for name, value in self._tree.items() if not value}
+        return tree | unread, Original(whole, self._body, self.charsets, lines, only_cr=self._only_cr)
 
     def lines_for(self, tree: Any) -> list[Lines]:
         """The blocks for the envelope and for each message of a changed tree. Messages may be left out or moved."""

@@ -46,7 +46,7 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
     from. Raises EncodeError."""
     if not isinstance(tree, (dict, Mapping)) or not isinstance(tree.get("MSH"), (dict, Mapping)):
         raise EncodeError("an HL7 message is a map of segments, with one MSH", place=place)
-    if (segments := _simply_ordered(tree, place)) is not None:
+    if (segments := simply_ordered(tree, place)) is not None:
         return segments
     rows = (order := _Order(tree, place, originals)).rows()
     if order.has_groups and (strays := order.count_strays(rows)):
@@ -56,7 +56,7 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
     return [(row.name, row.fields) for row in rows]
 
 
-def _simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
+def simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
     """The segments of a tree without groups, when all have positions, or none has and their order is right."""
     segments = [(name, fields) for name, value in tree.items() for fields in listed(value)]
     for name in [name for name, _ in segments if name not in _USUAL_NAMES]:

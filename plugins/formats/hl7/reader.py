@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.formats.hl7.blocks import HEADERS, Block, Lines, header_fields, read_lines
+from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, header_fields, read_lines
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.separators import Separators
 from esb_plugins.formats.hl7.spelling import SPELLING, WINDOWS, describe_spelling
@@ -45,18 +46,46 @@ def read_message(
     if len(block.raw) > _MAX_SNAPSHOT_BYTES:
         return build(read_segments(lines, exact=exact)), None
     segments = list(read_segments(lines, exact=exact))
-    try:
-        snapshot = msgspec.msgpack.encode([fields for _, fields in segments])
-    except UnicodeEncodeError:  # a charset such as UTF-7 can give half of a surrogate pair
-        snapshot = b""
+    snapshot = _snapshot(range(len(segments)), segments)
     return build(segments), Lines(lines.lead, lines.texts, lines.ends, lines.separators, lines.is_windows, snapshot)
 
 
-def read_segments(lines: Lines, *, exact: bool = False) -> Iterator[Segment]:
-    """Yields the segments of a block, with their spellings."""
+def read_used_segments(block: Block, charsets: Charsets, used: frozenset[str]) -> tuple[dict[str, Any], Lines]:
+    """Like `read_message`, but a name that is not `used` has an empty list. All faults are found in the lines, and the
+    tree has all names in their order, so errors and their hints are those of the whole tree."""
+    lines = read_lines(block, charsets)
+    marks, escape = lines.separators, lines.separators.escape or "\r"
+    heads = [text[:4] for text in lines.texts]
+    names = [head[:3] for head in dict.fromkeys(heads)]
+    # A spelling concerns the whole tree (`Original.annotate`), and the writer refuses a header within a message.
+    spelled = [text[:3] for text in islice(lines.texts, 1, None) if escape in text and marks.has_own_spelling(text)]
+    used = used.union(spelled, HEADERS, TRAILERS)
+    if {head[3:] for head in set(heads)} != {marks.field}:
+        used = used.union(names)  # the name of a segment without fields may go on in the next line
+    built = [at for at, head in enumerate(heads) if head[:3] in used]
+    segments = list(read_segments(lines, built))
+    snapshot = _snapshot(built, segments) if len(block.raw) <= _MAX_SNAPSHOT_BYTES else b""
+    tree: dict[str, Any] = {}
+    for at, (name, fields) in zip(built, segments, strict=True):
+        add_segment(tree, name, fields, at + 1)
+    if len(built) == len(heads):
+        return tree, lines._replace(snapshot=snapshot)
+    return {name: tree.get(name, []) for name in names}, lines._replace(snapshot=snapshot, built=built)
+
+
+def _snapshot(indexes: Sequence[int], segments: list[Segment]) -> bytes:
+    try:
+        return msgspec.msgpack.encode({at: fields for at, (_, fields) in zip(indexes, segments, strict=True)})
+    except UnicodeEncodeError:  # a charset such as UTF-7 can give half of a surrogate pair
+        return b""
+
+
+def read_segments(lines: Lines, indexes: Sequence[int] = (), *, exact: bool = False) -> Iterator[Segment]:
+    """Yields the segments of a block, or those at these indexes, with their spellings."""
+    indexes = indexes or range(len(lines.texts))
     separators, escape = lines.separators, lines.separators.escape or "\r"
-    known: dict[str, str] | None = {} if len(lines.texts) > _MANY_SEGMENTS else None
-    for at in range(len(lines.texts)):
+    known: dict[str, str] | None = {} if len(indexes) > _MANY_SEGMENTS else None
+    for at in indexes:
         text = lines.texts[at]
         is_header = text[:3] in HEADERS
         start = 4 + len(separators.marks) if is_header and not at else 0

@@ -11,12 +11,13 @@ import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
+from itertools import chain, pairwise
 from typing import Any, Final
 
 import msgspec
 from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, read_lines
 from esb_plugins.formats.hl7.charsets import WINDOWS_SUPERSETS, Charsets
-from esb_plugins.formats.hl7.placing import ordered_segments
+from esb_plugins.formats.hl7.placing import ordered_segments, simply_ordered
 from esb_plugins.formats.hl7.separators import STANDARD_MARKS, Separators, in_order, separators_of
 from esb_plugins.formats.hl7.spelling import SPELLING, is_windows, spelled_fields
 from esb_plugins.formats.hl7.trees import FIELD_KEYS, POSITION, Segment, listed, ordered_blocks
@@ -44,6 +45,24 @@ class Writer:
         blocks = [self._write_block(*block) for block in ordered_blocks(tree)]
         return b"".join([*map(_ended, blocks[:-1]), *blocks[-1:]])
 
+    def write_among_unread(self, tree: dict[str, Any]) -> bytes | None:
+        """The bytes of a message whose tree lacks segments (`Lines.built`): their lines are copied. None when they
+        need their fields, for another spelling or for the place of a new segment. Raises EncodeError."""
+        old, header = self._originals["MSH"][0], tree.get("MSH")
+        if self._newline or type(header) is not dict or header.get(POSITION) != 1:
+            return None
+        segments = simply_ordered(tree, "body") or []
+        by_index: dict[int, Segment | range] = {segment[1][POSITION] - 1: segment for segment in segments}
+        if not segments or len(by_index) < len(segments) or by_index.keys() - old.built:
+            return None
+        new, read = self._choose_separators("MSH", header, "body"), old.separators
+        if (new.field, new.marks, new.encoding) != (read.field, read.marks, read.encoding):
+            return None
+        bounds = pairwise([*old.built, len(old.texts)])
+        by_index |= {before + 1: range(before + 1, after) for before, after in bounds if before + 1 < after}
+        pieces = self._pieces([by_index[at] for at in sorted(by_index)], old, new, "body")
+        return _encode(old.lead, pieces, new.encoding, "body", is_small=bool(old.snapshot))
+
     def _write_block(self, name: str, value: Any, place: str) -> bytes:
         texts = self._originals[name][0].texts if self._originals[name] else ()
         segments = ordered_segments(value, place, texts) if name == "MSH" else [(name, {**value, POSITION: 1})]
@@ -53,27 +72,35 @@ class Writer:
         lead = b"" if self._newline else old.lead
         return _encode(lead, pieces, separators.encoding, place, is_small=bool(old.snapshot))
 
-    def _pieces(self, segments: list[Segment], old: Lines, separators: Separators, place: str) -> Iterator[str]:
-        """Yields each segment and its line end."""
+    def _pieces(
+        self, items: Sequence[Segment | range], old: Lines, separators: Separators, place: str
+    ) -> Iterator[str]:
+        """Yields each segment and its line end. A range stands for old lines that are copied."""
         is_alike = (old.separators.field, old.separators.marks) == (separators.field, separators.marks)
         is_known = old.snapshot and is_alike and old.separators.encoding == separators.encoding
-        texts, snapshot = old.texts if is_alike else [], msgspec.msgpack.decode(old.snapshot) if is_known else []
+        texts, snapshot = old.texts if is_alike else [], msgspec.msgpack.decode(old.snapshot) if is_known else {}
         usual = self._newline or _first_line_end(old.ends[0])
         ends, count = old.ends[: len(old.texts) - 1] if self._newline is None else [], len(texts)
         end, copies = "", _CopiedFields(texts, separators)
-        for segment, fields in segments:
+        for item in items:
+            if isinstance(item, range):
+                yield end
+                yield from _copied_lines(old, item)
+                end = ends[item[-1]] if item[-1] < len(ends) else usual
+                continue
+            segment, fields = item
             at = fields.get(POSITION, 0) - 1
             before, read = texts[at] if 0 <= at < count else "", None
             if self._newline is not None and "\n" in before:
                 before = before.replace("\n", separators.write("\n", place))
-            elif is_known and before[:3] == segment:
+            elif at in snapshot and before[:3] == segment:
                 read = snapshot[at]
                 read[POSITION] = at + 1
             yield end
             if fields == read:
                 yield before
             else:
-                where = f"{place}.{segment}" if segments[0][0] == "MSH" else place
+                where = f"{place}.{segment}" if items[0][0] == "MSH" else place
                 yield write_segment(segment, fields, separators, where, before, copies, read)
             end = ends[at] if 0 <= at < len(ends) else usual
         yield self._newline or old.ends[-1]
@@ -89,6 +116,12 @@ class Writer:
             raise EncodeError(str(error), place=place) from None
         self._separators, self._envelope = found, self._envelope if name == "MSH" else found
         return found
+
+
+def _copied_lines(old: Lines, indexes: range) -> Iterable[str]:
+    """The lines without the end of the last one. Those of a large message are not held at once."""
+    lines = zip(["", *old.ends[indexes.start : indexes[-1]]], map(old.texts.__getitem__, indexes), strict=True)
+    return ["".join(chain.from_iterable(lines))] if old.snapshot else chain.from_iterable(lines)
 
 
 def _first_line_end(end: str) -> str:
