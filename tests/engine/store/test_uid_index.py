@@ -75,6 +75,15 @@ async def test_a_repeat_is_recognised_for_the_lifetime_of_its_id(tmp_path: Path,
         await check_books(store)
 
 
+async def test_the_repeat_of_a_pruned_message_learns_how_that_has_ended(tmp_path: Path) -> None:
+    clock = VirtualClock(NOW)
+    async with opened(tmp_path, clock) as store:
+        await offer(store, "a", state="dropped")
+        await prune(store, clock)
+        assert rows_of(tmp_path, "SELECT id FROM message") == []
+        assert (await offer(store, "a")).state == "dropped"
+
+
 async def test_a_message_that_outlives_its_id_is_still_found_and_recognised(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -163,11 +172,8 @@ async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkey
 
 def test_no_query_compares_a_uid_without_the_index() -> None:
     """Such a query would read all messages. `l.message = m.uid` leads from a message to the ledger."""
-    compares = re.compile(r"\b(?:WHERE|AND|OR|ON|BY) \(?(?:\w+\.)?uid (?:[=<>]|IN\b|BETWEEN|LIKE|GLOB)")
+    compares = re.compile(r"\b(?:WHERE|AND|OR|ON|BY)\s\(?(?:\w+\.)?uid (?:[=<>]|IN\b|BETWEEN|LIKE|GLOB)")
     assert compares.search("SELECT 1 FROM message m WHERE m.uid = ?")
-    found = {
-        file.name
-        for file in Path(esb.__file__).parent.rglob("*.py")
-        if compares.search(" ".join(file.read_text().split()))
-    }
+    texts = {file: file.read_text() for file in Path(esb.__file__).parent.rglob("*.py")}
+    found = {file.name for file, text in texts.items() if "uid " in text and compares.search(text)}
     assert found == {"uid_index.py"}

@@ -57,20 +57,20 @@ WHERE l.scope = ? AND l.key = ?"""
 _EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
 _KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _WRITE = BulkInsert(
-    "ledger (scope, key, sha256, message, message_row, expires)",
+    "ledger (scope, key, sha256, message, message_row, expires, state)",
     """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
-message_row = excluded.message_row, state = 'open', answer_body = NULL, expires = excluded.expires""",
+message_row = excluded.message_row, state = excluded.state, answer_body = NULL, expires = excluded.expires""",
 )
 _END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND"
 _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
-_END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id"
+_END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id AND ledger.state <> m.state"
 _REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
 _ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.places("id", "uid", "parent", "reason", "body")
 _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
 
 ScopedKey = tuple[str, str]
-KeyRow = tuple[str, str, bytes | None, str, int | None, float]
+KeyRow = tuple[str, str, bytes | None, str, int | None, float, str]
 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
@@ -252,8 +252,8 @@ def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[Scop
     return known
 
 
-def _row_key(source: str, row: int) -> ScopedKey:
-    return SOURCE_ID_SCOPE, f"{source};{row:012d}"
+def _row_key(source: str, row: int) -> str:
+    return f"{source};{row:012d}"
 
 
 def _find_row_keys(
@@ -273,7 +273,7 @@ def _find_row_keys(
     found: dict[ScopedKey, ScopedKey] = {}
     for acceptance, name in asked if rows else ():
         for row in rows.get(acceptance.source_uid, ()):
-            key = _row_key(acceptance.source, row)
+            key = (SOURCE_ID_SCOPE, _row_key(acceptance.source, row))
             expires = select_value(transaction.db, _EXPIRY, (*key, acceptance.source_uid))
             if expires is not None and not transaction.is_expired(expires):
                 found[name] = key
@@ -286,7 +286,7 @@ def delete_source_ids(transaction: Transaction, route: str, source: str, source_
     names = stored_names(db, [(SOURCE_ID_SCOPE, f"{source}:{source_id}") for source_id in source_ids])
     db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ?", names)
     entries = uid_index.find_entries(db, [uid_of_source_id(route, source_id) for source_id in source_ids])
-    keys = [(*_row_key(source, row), uid) for uid, row in entries]
+    keys = [(SOURCE_ID_SCOPE, _row_key(source, row), uid) for uid, row in entries]
     db.executemany("DELETE FROM ledger WHERE scope = ? AND key = ? AND message = ?", keys)
 
 
@@ -357,11 +357,13 @@ def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
     assert acceptance is not None
     assert isinstance(item.outcome, Stored)
     if scope != SOURCE_ID_SCOPE:
-        return scope, key, acceptance.payload, item.outcome.uid, None, now + acceptance.once_for
+        return scope, key, acceptance.payload, item.outcome.uid, None, now + acceptance.once_for, "open"
     lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
-    if item.outcome.uid == acceptance.source_uid and not item.outcome.duplicate:
-        scope, key = _row_key(acceptance.source, item.outcome.message)
-    return scope, key, None, item.outcome.uid, item.outcome.message or None, now + lifetime_s
+    uid, row, expires = item.outcome.uid, item.outcome.message, now + lifetime_s
+    if uid == acceptance.source_uid and not item.outcome.duplicate:
+        # The state counts only once the message is pruned. With the usual end, pruning need not write the entry again.
+        return SOURCE_ID_SCOPE, _row_key(acceptance.source, row), None, uid, row, expires, "done"
+    return scope, key, None, uid, row or None, expires, "open"
 
 
 def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
@@ -483,7 +485,7 @@ def _set_uid(item: Draft, place: int, uid: str) -> None:
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
     """Gives a key to the message with this uid."""
     name = stored_name(transaction.db, name)
-    _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s)])
+    _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s, "open")])
 
 
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
