@@ -23,6 +23,7 @@ from esb.engine.store.records import Settlement, SettlementResult, Stored
 from esb.engine.store.sqlite.connection import Connection
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.open_checks import as_store_error, primary_code
+from esb.engine.store.sqlite.uid_filter import UidFilter
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.write_queue import Batch, Job, Outcomes, WriteQueue
 from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
@@ -56,6 +57,7 @@ class Writer:
     def __init__(self, connection: Connection, clock: Clock, space: DiskReserve, node: str) -> None:
         self.refusal: StoreError | None = None
         self.clock_unconfirmed = False
+        self.uid_filter = UidFilter()
         self.on_commit: Callable[[Transaction], None] = lambda transaction: None
         self.on_stored: Callable[[Draft], None] = lambda item: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
@@ -219,8 +221,9 @@ class Writer:
         db.execute("BEGIN IMMEDIATE")
         try:
             transaction = Transaction(
-                db, self._connection.numbers, self._clock.now(), self._node, clock_unconfirmed=self.clock_unconfirmed
-            )
+                db, self._connection.numbers, self._clock.now(), self._node,
+                clock_unconfirmed=self.clock_unconfirmed, uid_filter=self.uid_filter,
+            )  # fmt: skip
             made = call(transaction, *arguments)
             if transaction.reply_notices:
                 replies.deliver_replies(transaction, self.senders)

@@ -265,9 +265,9 @@ def _find_row_keys(
         for item, keys in zip(drafts, all_keys, strict=True)
         if keys and keys[0][0] == SOURCE_ID_SCOPE and item.acceptance is not None
     ]
-    uids = [acceptance.source_uid for acceptance, _ in asked]
+    uids = [acceptance.source_uid for acceptance, _ in asked if acceptance.source_uid]
     rows: defaultdict[str, list[int]] = defaultdict(list)
-    for uid, row in uid_index.find_entries(transaction.db, uids):
+    for uid, row in uid_index.find_entries(transaction.db, transaction.uid_filter.maybe_known(uids)):
         rows[uid].append(row)
     transaction.absent_uids = set(uids).difference(rows)
     found: dict[ScopedKey, ScopedKey] = {}

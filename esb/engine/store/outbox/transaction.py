@@ -30,6 +30,7 @@ from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, is_slip
 from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_filter import UidFilter
 from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")
@@ -72,6 +73,7 @@ class Transaction:
         "removed_files",
         "reply_notices",
         "sender_replies",
+        "uid_filter",
     )
 
     def __init__(
@@ -82,6 +84,7 @@ class Transaction:
         node: str = "",
         *,
         clock_unconfirmed: bool = False,
+        uid_filter: UidFilter | None = None,
     ) -> None:
         self.db = db
         self.numbers = numbers
@@ -90,6 +93,7 @@ class Transaction:
         self.clock_unconfirmed = clock_unconfirmed
         """The clock jumped and no operator has confirmed the time."""
         self.entries = AccountingEntries()
+        self.uid_filter = uid_filter or UidFilter()
         self.absent_uids: Collection[str] = ()
         """Hashed uids that were looked up in vain since the last insert."""
         self.named_files: list[str] = []
@@ -180,14 +184,21 @@ class Transaction:
         message, delivery = self.last_rows
         if messages:
             if hashed := [row[_UID] for row in messages if row[_MADE] != "part" and row[_UID][14:15] == "8"]:
-                uid_index.check_new(self.db, hashed, self.absent_uids)
-                self.absent_uids = ()
+                self._check_new(hashed)
             _MESSAGE.insert(self.db, messages)
             message = max(message, messages[-1][_ID])
         if deliveries:
             _DELIVERY.insert(self.db, deliveries)
             delivery = max(delivery, deliveries[-1][_DELIVERY_ID])
         self.last_rows = (message, delivery)
+
+    def _check_new(self, hashed: Sequence[str]) -> None:
+        """Raises IntegrityError, as a unique index does, unless these hashed uids are new and differ."""
+        doubtful = self.uid_filter.maybe_known([uid for uid in hashed if uid not in self.absent_uids])
+        if len(set(hashed)) < len(hashed) or uid_index.has_any(self.db, doubtful):
+            raise sqlite3.IntegrityError("UNIQUE constraint failed: message.uid")
+        self.absent_uids = ()
+        self.uid_filter.add(hashed)
 
     def read_deliveries(self, numbers: Iterable[int]) -> list[StoredDelivery]:
         """Delivery rows with their bytes, in the given order."""

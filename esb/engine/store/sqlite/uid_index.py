@@ -12,7 +12,7 @@ An entry stays after its message is pruned while the ledger has a source message
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -68,12 +68,9 @@ def find_entries(db: sqlite3.Connection, uids: Sequence[str]) -> list[tuple[str,
     return select_rows(db, "value, message", _ENTRIES, (msgspec.json.encode(uids),)) if uids else []
 
 
-def check_new(db: sqlite3.Connection, hashed: Sequence[str], absent: Collection[str]) -> None:
-    """Raises IntegrityError, as a unique index does, unless these hashed uids are new and differ. `absent` are known to
-    have no entry."""
-    entries = find_entries(db, [uid for uid in hashed if uid not in absent])
-    if len(set(hashed)) < len(hashed) or any(find_row(db, uid) is not None for uid, _ in entries):
-        raise sqlite3.IntegrityError("UNIQUE constraint failed: message.uid")
+def has_any(db: sqlite3.Connection, hashed: Sequence[str]) -> bool:
+    """Whether a message has one of these hashed uids."""
+    return any(find_row(db, uid) is not None for uid, _ in find_entries(db, hashed))
 
 
 def remove_entries(db: sqlite3.Connection, rows: bytes) -> None:
