@@ -203,6 +203,20 @@ async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkey
     assert rows_of(old, schema) == rows_of(new, schema)
 
 
+@pytest.mark.parametrize("version", [1, 11, 16, 19])
+def test_a_message_is_found_in_an_older_store_that_is_not_converted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
+    uid = uid_of_source_id("orders", "a")
+    with monkeypatch.context() as patch:
+        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
+        create_database(tmp_path, "node")
+    with closing(sqlite3.connect(tmp_path / "esb.db")) as db, db:
+        db.execute(INSERT, (uid, "source"))
+    with open_reader(tmp_path) as reader:
+        assert reader.query(uid_index.find_row, uid) == 1
+
+
 def test_no_query_compares_a_uid_without_the_index() -> None:
     """Such a query would read all messages. `l.message = m.uid` leads from a message to the ledger."""
     compares = re.compile(r"\b(?:WHERE|AND|OR|ON|BY)\s\(?(?:\w+\.)?uid (?:[=<>]|IN\b|BETWEEN|LIKE|GLOB)")

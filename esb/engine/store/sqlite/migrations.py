@@ -204,9 +204,9 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
         script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_facts'").fetchone() is None:
         script += SCHEMA_FILE.with_name("older_facts.sql").read_text()
-    uid_index.add_stand_ins(db)
     if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
+    uid_index.add_stand_ins(db)  # last: a change of `temp_store` deletes all temporary tables
 
 
 def migrate(db: sqlite3.Connection, cipher: Cipher = NO_CIPHER) -> int:
