@@ -136,6 +136,7 @@ class Client(asyncio.Protocol):
         self._properties = Properties()
         self._missing_bytes = self._header_bytes = 0
         self._is_reading = True
+        self._is_closing = False
         self._body_frames: list[bytes] = []
         self._unconfirmed: dict[int, Confirms] = {}
         self._returned: set[int] = set()
@@ -179,6 +180,7 @@ class Client(asyncio.Protocol):
     async def close(self) -> None:
         """Closes the connection by the protocol, so that the broker has read everything that was written."""
         if self._is_open and not self.ended.done():
+            self._is_closing = True
             self.on_message = lambda _: None
             self.set_reading(True)
             close_method = commands.Connection.Close(200, "closed", 0, 0)
@@ -448,6 +450,8 @@ class Client(asyncio.Protocol):
                 self.blocked_reason = method.reason or "blocked"
             case commands.Connection.Unblocked():
                 self.blocked_reason = ""
+            case _ if self._is_closing and not isinstance(method, commands.Connection.CloseOk):
+                pass  # the reply to a call that was cancelled
             case _:
                 if self._reply is not None and not self._reply.done():
                     self._reply.set_result(method)

@@ -53,6 +53,7 @@ def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -
 def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) -> None:
     """Acknowledges the stored tags: with one `multiple` up to the first tag that is not stored, then one by one."""
     first = min(others, default=sys.maxsize)
+    stored = sorted(stored)  # a message that had to wait for room is stored after later ones
     whole = [tag for tag in stored if tag < first]
     if whole:
         client.acknowledge(whole[-1], multiple=True)

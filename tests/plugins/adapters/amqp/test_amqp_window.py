@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 from uuid import uuid4
 
 import aio_pika
@@ -12,6 +12,7 @@ import pytest
 from esb_plugins.adapters.amqp import source, window
 from esb_plugins.adapters.amqp.client import HEARTBEAT_FRAME, MAX_SILENT_BEATS, Client
 from esb_plugins.adapters.amqp.window import RecentSizes, choose_prefetch
+from pamqp import commands, frame
 from support.amqp_bus import channel, waiting
 from support.plugin_context import FakeServices, make_context, options_of
 from support.waiting import until
@@ -64,6 +65,33 @@ async def test_a_client_that_does_not_read_sends_heartbeats_and_expects_none():
     assert not client.ended.done()
     client.set_reading(True)
     assert "no heartbeat" in str(await client.ended)
+
+
+@pytest.mark.parametrize(
+    ("stored", "others", "sent"),
+    [([1, 3, 4, 2], [], [call(4, multiple=True)]), ([1, 4, 2], [3], [call(2, multiple=True), call(4)])],
+)
+def test_held_tags_are_acknowledged_once_each_when_one_was_stored_late(stored, others, sent):
+    client = Mock()
+    window.acknowledge(client, stored, others)
+    assert client.acknowledge.call_args_list == sent
+
+
+async def test_closing_waits_for_its_own_reply_after_a_cancelled_call():
+    """Otherwise the socket is closed before the broker has read the last acknowledgements."""
+    client, transport = Client(), Mock()
+    transport.is_closing.return_value = False
+    client.connection_made(transport)
+    client._is_open = True
+    closing = asyncio.create_task(client.close())
+    await until(lambda: transport.write.called)
+    client.data_received(frame.marshal(commands.Queue.DeclareOk("q", 0, 1), 1))
+    await asyncio.sleep(0)
+    assert not transport.close.called
+    client.data_received(frame.marshal(commands.Connection.CloseOk(), 0))
+    await until(lambda: transport.close.called)
+    client.connection_lost(None)
+    await closing
 
 
 @asynccontextmanager
