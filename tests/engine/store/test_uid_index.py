@@ -13,6 +13,7 @@ import pytest
 from support.store_builders import NOW, accept, check_books, message, opened, rows_of, state_of
 
 import esb
+from esb.admin.store.journal_offline import open_as_migrated
 from esb.admin.store.source_positions import query_each
 from esb.clock import VirtualClock
 from esb.engine.store import maintenance
@@ -168,6 +169,21 @@ async def test_uids_with_the_same_first_digits_are_told_apart(tmp_path: Path) ->
     query = uid_index.rows_beginning_with("?1")
     found = [sorted(rows_of(tmp_path, query, start)) for start in ("abc", "abcdef01-0001", uids[0], "abd")]
     assert found == [[(1,), (2,)], [(2,)], [(1,)], []]
+
+
+@pytest.mark.parametrize("version", [10, 19, 20])
+def test_a_command_finds_a_message_in_a_store_that_is_not_converted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
+    uid = derived_uid("a")
+    with monkeypatch.context() as patch:
+        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
+        create_database(tmp_path, "node")
+    with closing(sqlite3.connect(tmp_path / "esb.db")) as db, db:
+        db.execute(INSERT, (uid, "source"))
+    for read in (open_reader, open_as_migrated):
+        with read(tmp_path) as reader:
+            assert reader.query(uid_index.find_row, uid) == 1
 
 
 async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
