@@ -16,7 +16,7 @@ from esb.engine.staged.part_reader import MOVED_PARTS, PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, is_reformatted
 from esb.engine.staged.store import faulty_files
-from esb.engine.staged.store.faulty_files import FaultyFile, split_digests
+from esb.engine.staged.store.faulty_files import UNREAD_ROW, FaultyFile, split_digests
 from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import DuplicatePolicy, NewMessage, file_name
 from esb.engine.store.store import Store
@@ -74,10 +74,10 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     returned = await store.read(faulty_files.find_by_reason, origin, head, now)
     files = returned or await store.read(faulty_files.find_by_rows, origin, sample.digests, now)
     if not returned:
-        known = {file.uid for file in files}
-        recent = await store.read(faulty_files.find_by_name, origin, file_name(row.source), now)
+        known, name = {file.uid for file in files}, file_name(row.source)
+        recent = await store.read(faulty_files.find_by_name, origin, name, now)
         files += await asyncio.to_thread(
-            lambda: [item for item in recent if item.uid not in known and _may_match(item, sample)]
+            lambda: [item for item in recent if item.uid not in known and _may_match(item, sample, name)]
         )
     if not (files := [file for file in files if file.uid != row.uid]):
         return Correction()
@@ -85,8 +85,10 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     return await asyncio.to_thread(_choose, files, rows, is_returned=bool(returned))
 
 
-def _may_match(file: FaultyFile, sample: Rows) -> bool:
-    """Whether the first rows of a file are worth a comparison of all rows."""
+def _may_match(file: FaultyFile, sample: Rows, name: str) -> bool:
+    """Whether the first rows and the name of a file are worth a comparison of all rows."""
+    if file.digests.endswith(UNREAD_ROW):
+        return file.name.casefold() == name.casefold()
     return any(item in file.likenesses for item in sample.likenesses) or _is_reformatted(file, sample)
 
 
@@ -113,9 +115,11 @@ def _is_changed(file: FaultyFile, rows: Sequence[bytes]) -> bool:
 
 def _resembles(file: FaultyFile, rows: Rows) -> bool:
     """Whether these rows have most good rows of the file. In a file of the same length half of them are enough, or
-    the first ones in another format."""
+    the first ones in another format. Only rows that were read count; without any, the name has decided."""
     before, after = (file.likenesses, rows.likenesses) if file.likenesses else (file.digests, rows.digests)
     good = Counter(item for part, item in enumerate(split_digests(before), 1) if part not in file.bad)
+    if good.pop(UNREAD_ROW, 0) and not good:
+        return True
     common, length = (good & Counter(after)).total(), len(before) // faulty_files.DIGEST_BYTES
     if 2 * common > good.total():
         return True
@@ -146,7 +150,7 @@ def _describe_doubt(file: FaultyFile) -> str:
 
 def _has_moved(file: FaultyFile, digests: Sequence[bytes]) -> bool:
     pairs = zip(split_digests(file.digests), digests, strict=False)
-    return any(old != new and part not in file.bad for part, (old, new) in enumerate(pairs, 1))
+    return any(old not in (new, UNREAD_ROW) and part not in file.bad for part, (old, new) in enumerate(pairs, 1))
 
 
 def compare(

@@ -490,10 +490,10 @@ def _describe_file(planner: Planner, row: OpenMessage, correction: Correction) -
 
 
 def _with_rows(file: SplitFile, reader: PartReader, done: int) -> SplitFile:
-    """Reads a faulty file again up to its last stored part, so that files without a fault do not pay for digests. Rows
-    that cannot be read this time get a digest that no row has."""
+    """Reads a faulty file again up to its last stored part, so that files without a fault do not pay for digests. That
+    reading may break off earlier, for example at the time limit."""
     rows = reader.read_rows(done)
-    file = replace(file, digests=b"".join(rows.digests).ljust(done * faulty_files.DIGEST_BYTES, b"\0"))
+    file = replace(file, digests=b"".join(rows.digests) + faulty_files.UNREAD_ROW * (done - len(rows.digests)))
     return replace(file, likenesses=b"".join(rows.likenesses), cells=rows.cells) if len(rows.digests) == done else file
 
 

@@ -9,6 +9,7 @@ from support import held_items
 
 from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.staged.part_reader import PartReader
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import Harness, open_harness
@@ -166,3 +167,19 @@ async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: 
         await drop(bus, rows(before, "many"))
         await drop(bus, today)
         assert (len(sent(bus)), await parked(bus)) == (7, [])
+
+
+@pytest.mark.parametrize(("read", "name"), [(0, "orders.csv"), (1, "orders.csv"), (1, "mended.csv"), (3, "mended.csv")])
+async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file_broke_off(
+    read: int, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read_rows = PartReader.read_rows
+    async with open_harness(CONFIG) as bus:
+        with monkeypatch.context() as patch:
+            patch.setattr(PartReader, "read_rows", lambda reader, limit: read_rows(reader, read))
+            await drop(bus, rows("#", "many", "abcdefgh"))
+        await drop(bus, rows("#", ids="xyz"), "other.csv")
+        await drop(bus, rows("#", ids="abcdefgh"), name)
+        reasons = await parked(bus)
+        assert (sent(bus), len(reasons)) == ("acdefghxyz", 8)
+        assert all("possible duplicate" in reason and "except row 2" in reason for reason in reasons)

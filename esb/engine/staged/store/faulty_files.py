@@ -23,6 +23,8 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
+UNREAD_ROW = bytes(DIGEST_BYTES)
+"""Stands for the digest of a row that could not be read a second time."""
 MAX_COMPARED_FILES = 8
 """Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the newest
 of its folder, the same name first."""
