@@ -43,16 +43,18 @@ for _subject in ("esb.steps", "esb.routing"):
 
 class SlowBodies:
     """Remembers that a route has slow bodies. Those of at least `from_bytes` are planned in threads, each in one of
-    the `turns`."""
+    the `turns`. Without `may_move` they all stay on the event loop."""
 
     def __init__(self) -> None:
+        self.may_move = True
         self.from_bytes = float("inf")
         self.turns = asyncio.Semaphore(MAX_THREADS)
         self._quick = 0
 
     def add(self, size: int) -> None:
         """Notes that a body of this size has taken long."""
-        self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
+        if self.may_move:
+            self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
 
     def measure(self, plan: Callable[[], R], size: int, is_second_run: bool) -> R:
         """Plans a body in this thread, and notes whether it was slow."""

@@ -181,7 +181,7 @@ class Watchdog:
         self._timeout = step_timeout
         self._plugin_packages = plugin_packages
         self._budget = LoopBudget(lambda: self._started, self._send_alarm)
-        self._given_up = self._kept = -1.0  # the starts of the last calls over budget that were given up, and not
+        self._given_up = -1.0  # the start of the last call that was given up
         self._on_stall = on_stall or (lambda stall: None)
         self._on_kill = on_kill or (lambda owner, seconds: None)
         self.was_slow = False
@@ -212,26 +212,28 @@ class Watchdog:
 
     def guard_briefly(self, owner: str, call: Callable[..., R], *arguments: Any) -> R:
         """Runs a pure call like `guard`. Raises GivenUp when it is over its budget, unless a plugin's code runs then.
-        Afterwards `was_slow` says whether such calls belong in a thread. A foreign step that waits or hangs does not:
-        it can be stopped only on the loop."""
+        Afterwards `was_slow` says whether such calls belong in a thread."""
         budget = self._budget
         self._owner = owner
         self._started = budget.started = time.monotonic()
-        if not budget.is_awake:
-            budget.wake()
         try:
+            if not budget.is_awake:
+                budget.wake()
             return call(*arguments)
         finally:
             self._finish(call)
 
-    def guard_stage(self, owner: str, stages: Generator[None, None, R]) -> R | None:
-        """Runs a generator up to its next pause, like `guard_briefly`. Returns its result when it has ended."""
+    def guard_stage(self, owner: str, stages: Generator[None, None, R], is_brief: bool) -> R | None:
+        """Runs a generator up to its next pause, like `guard_briefly` or else `guard`. Returns its result when it has
+        ended."""
         budget = self._budget
         self._owner = owner
-        self._started = budget.started = time.monotonic()
-        if not budget.is_awake:
-            budget.wake()
+        self._started = time.monotonic()
         try:
+            if is_brief:
+                budget.started = self._started
+                if not budget.is_awake:
+                    budget.wake()
             return next(stages)
         except StopIteration as end:
             result: R = end.value
@@ -246,7 +248,7 @@ class Watchdog:
         if elapsed_s > STALL_S:
             part, _thread_state.slow_code = getattr(_thread_state, "slow_code", ""), ""
             self._on_stall(Stall(self._owner, getattr(code, "__qualname__", repr(code)), part, elapsed_s))
-            self.was_slow |= not part  # the budget does not see a library that keeps the interpreter lock
+            self.was_slow = True  # the budget does not see a library that keeps the interpreter lock
         if started == self._given_up:
             raise GivenUp  # also when a library has caught the first one
 
@@ -384,17 +386,14 @@ class Watchdog:
         if self._started and self._started == self._overdue:
             self._overdue, self._budget.overdue = 0.0, -1.0
             raise StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped")
-        if self._started == self._budget.overdue != self._kept and frame is not None:
+        if self._started == self._budget.overdue and frame is not None:
             self._give_up(frame)
 
     def _give_up(self, innermost: types.FrameType) -> None:
-        """Raises GivenUp if the code that runs allows it. A foreign step that is seen here is not repeated: it would
-        take as long again."""
+        """Raises GivenUp if the code that runs allows it."""
         stack = (frame for frame, _ in traceback.walk_stack(innermost))
         frames = list(takewhile(lambda frame: frame.f_code not in _BRIEF_GUARDS, stack))
-        if any(frame.f_code is name_if_slow.__code__ for frame in frames):
-            self._kept = self._started
-        elif frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
+        if frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
             self._given_up = self._started
             raise GivenUp
 

@@ -261,9 +261,10 @@ class Preparer:
             return await self._run_in_thread(item, planner.plan, *arguments)
         is_given_up = type(item.result) is GivenUp
         if size < slow.from_bytes and not is_given_up:
+            guard: Callable[..., Plan] = watchdog.guard_briefly if slow.may_move else watchdog.guard
             slot = self._store.inflight.enter_encoded(item.entry)
             try:
-                return watchdog.guard_briefly(self._owner, planner.plan, *arguments)
+                return guard(self._owner, planner.plan, *arguments)
             except GivenUp:
                 is_given_up = True
             finally:
@@ -294,7 +295,7 @@ class Preparer:
             for item, stages in running:
                 slot = enter(item.entry)
                 try:
-                    item.result = guard(owner, stages)
+                    item.result = guard(owner, stages, item.planner.slow.may_move)
                 except (Exception, GivenUp) as error:
                     item.result = error
                 finally:

@@ -18,7 +18,7 @@ from esb.config.loader import load
 from esb.config.locations import encode_config, restore_config
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
-from esb.engine.routing.compiled_route import RouteCompiler
+from esb.engine.routing.compiled_route import RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.short_read import with_short_read
@@ -69,11 +69,18 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
     graph = RouteGraph(config.routes, DIRECT_EDGES)
     for name in config.routes:
         following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
-    if blocking := {name for name, planner in planners.items() if planner.route.blocking}:
-        handovers = RouteGraph(config.routes, ("handover",))
-        for name, planner in planners.items():
-            planner.blocks = not blocking.isdisjoint(handovers.paths([name]))
+    _choose_threads(planners, RouteGraph(config.routes, ("handover",)))
     return planners
+
+
+def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> None:
+    """A route plans the routes that it hands messages to, so their steps decide too. A foreign step that is not marked
+    as blocking may use an object of one thread, and so keeps slow bodies on the event loop."""
+    routes = {name: planner.route for name, planner in planners.items()}
+    blocking = handovers.feeding(name for name, route in routes.items() if route.blocking)
+    foreign = handovers.feeding(name for name, route in routes.items() if any(one.foreign for one in all_steps(route)))
+    for name, planner in planners.items():
+        planner.blocks, planner.slow.may_move = name in blocking, name not in foreign
 
 
 class PlanRegistry:

@@ -37,9 +37,12 @@ to = ["erp"]
 from = { memory = "hands" }
 to = ["route:r"]
 [route.plugin]
-from = { memory = "plugin" }
+from = [{ memory = "plugin" }, { route = true }]
 do = [{ read = "json" }, { fill = "x" }]
 to = ["erp"]
+[route.to-plugin]
+from = { memory = "to-plugin" }
+to = ["route:plugin"]
 [route.first]
 from = { memory = "first" }
 to = ["route:second"]
@@ -153,20 +156,32 @@ async def test_a_batch_with_a_slow_body_keeps_its_order_and_its_record_of_crashe
         assert delivered(bus) == [0, 1, 2, 3]
 
 
-async def test_a_plugins_code_is_not_cut_short_and_its_route_remembers_the_slow_body_r18() -> None:
+async def test_a_route_remembers_a_slow_body_until_its_bodies_are_quick_again_r18(step: SlowStep) -> None:
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        step.install(bus)
+        slow = asyncio.ensure_future(bus.send("r", body(0, slow=True)))
+        await step.is_in_thread()
+        await until(lambda: time.clock_gettime(time.pthread_getcpuclockid(step.threads[-1].ident)) > 3 * BUDGET_S)
+        step.may_end.set()
+        await slow
+
+        async def is_on_loop() -> bool:
+            await bus.send("r", body(0, slow=True))
+            return step.threads[-1] is threading.main_thread()
+
+        assert not any([await is_on_loop() for _ in range(QUICK_IN_A_ROW)])
+        await until(is_on_loop)
+
+
+@pytest.mark.parametrize("route", ["plugin", "to-plugin"])
+@pytest.mark.parametrize("count", [1, 2])
+async def test_an_unmarked_step_of_a_plugin_stays_on_the_loop_after_a_slow_body_r18(route: str, count: int) -> None:
+    """Its code may use an object of one thread, such as a connection of sqlite3."""
     async with open_harness(CONFIG, plugins=[plugin := Fill()]) as bus:
-        for number in range(2):
-            await bus.send("plugin", body(number, slow=True))
-        assert (plugin.begun, plugin.on_loop) == (2, [True, False])
-        for number in range(QUICK_IN_A_ROW):
-            await bus.send("plugin", body(number))
-        assert not any(plugin.on_loop[1:])
-
-        async def is_back_on_loop() -> bool:
-            await bus.send("plugin", body(0))
-            return plugin.on_loop[-1]
-
-        await until(is_back_on_loop)
+        accept = bus.bus.inbound.acceptor_for_worker(route, route)
+        for is_slow in (True, False):
+            await accept.many([Incoming(body=body(0, slow=is_slow), urgent=count == 1)] * count)
+        assert (plugin.begun, plugin.on_loop) == (2 * count, [True] * 2 * count)
 
 
 async def test_a_blocking_step_of_a_route_that_messages_are_handed_to_runs_in_a_thread_r18() -> None:
