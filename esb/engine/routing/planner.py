@@ -106,6 +106,11 @@ def _worst_state(states: Sequence[Fate | None]) -> Fate | None:
     return next((fate for fate in known if fate[0] in HELD_STATES), known[0] if known else None)
 
 
+def _is_closed_in_pause(error: BaseException) -> bool:
+    """Whether the generator that has caught this was closed by its caller. A plugin's error has more frames."""
+    return isinstance(error, GeneratorExit) and error.__traceback__ is not None and error.__traceback__.tb_next is None
+
+
 def _is_inspected(context: PlanContext) -> bool:
     """Whether more than the route may look at the tree: a listener, a dry run, or the target of a test message."""
     return context.listener is not None or DRY_RUN.get() is not None or PROBE_HEADER in context.headers
@@ -224,6 +229,8 @@ class Planner:
             yield
             state, reason, cause = _STAGED if stage else self._route_messages(messages, message, context)
         except PLUGIN_ERRORS as error:
+            if _is_closed_in_pause(error):
+                raise
             if may_refuse and isinstance(error, Invalid):
                 self._mask_refusal(message, error, context)
                 raise

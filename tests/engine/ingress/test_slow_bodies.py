@@ -188,3 +188,14 @@ async def test_a_blocking_step_of_a_route_that_messages_are_handed_to_runs_in_a_
     async with open_harness(CONFIG, plugins=[plugin := Fill()]) as bus:
         await bus.send("first", body(1))
     assert plugin.on_loop == [False]
+
+
+async def test_a_batch_that_is_cancelled_between_two_stages_logs_no_fault_of_a_plugin(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("esb.engine.ingress.preparer.BUDGET_S", -1)
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        batch = bus.bus.inbound.acceptor_for_worker("r", "r").many([Incoming(body=body(1))] * 2)
+        batch.send(None)
+        batch.close()
+    assert [record.getMessage() for record in caplog.records if record.levelno >= logging.ERROR] == []
