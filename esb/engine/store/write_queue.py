@@ -22,8 +22,10 @@ MAX_BATCH_BYTES = 16_000_000
 """Bytes of the bodies in one transaction, about."""
 HOLD_S = 0.04
 """Seconds for which plain outcomes may wait while many messages arrive. Each would delay an acceptance."""
-BUSY_DRAFTS = 8
+BUSY_DRAFTS = 4
 """Acceptances within HOLD_S that count as many."""
+FOLLOWERS_S = 1.0
+"""Seconds for which no ordered outcome waits, after a delivery had to wait for an earlier one of its order key."""
 LARGE_BATCH_DRAFTS = 16
 """Acceptances of a transaction that takes the waiting outcomes along."""
 
@@ -92,6 +94,8 @@ class WriteQueue:
         self._waiter: asyncio.Future[None] | None = None
         self._hold: asyncio.TimerHandle | None = None
         self._accepted_at: deque[float] = deque(maxlen=BUSY_DRAFTS)
+        self._followers_until = 0.0
+        self._ended_lines: set[tuple[str, str | None]] = set()  # the targets and order keys in `_delivered`
 
     def add_draft(self, item: Draft) -> None:
         self._drafts.append(item)
@@ -105,7 +109,9 @@ class WriteQueue:
             return
         is_first = not self._delivered
         self._delivered.append(outcomes)
-        if any(item.delivery.order_key is not None for item in outcomes.items):  # the next of its key waits for it
+        lines = [(row.target, row.order_key) for item in outcomes.items if (row := item.delivery).order_key is not None]
+        self._ended_lines.update(lines)
+        if lines and self._has_followers():
             self._end_hold()
         elif is_first and self._is_busy():
             self._hold = self._loop.call_later(HOLD_S, self._end_hold)
@@ -128,6 +134,19 @@ class WriteQueue:
 
     def _is_busy(self) -> bool:
         return len(self._accepted_at) == BUSY_DRAFTS and self._loop.time() - self._accepted_at[0] < HOLD_S
+
+    def _has_followers(self) -> bool:
+        return self._loop.time() < self._followers_until
+
+    @property
+    def holds_outcomes(self) -> bool:
+        """Whether any plain outcome would wait now, instead of joining the next commit."""
+        return self._is_busy() and not self._has_followers()
+
+    def _continues_line(self, drafts: Sequence[Draft]) -> bool:
+        """Whether a new delivery would have to wait for an outcome that is held."""
+        lines = self._ended_lines
+        return bool(lines) and any((row.target, row.order_key) in lines for item in drafts for row in item.rows)
 
     def _end_hold(self) -> None:
         if self._hold is not None:
@@ -163,14 +182,22 @@ class WriteQueue:
             item = self._drafts.popleft()
             drafts.append(item)
             size += sum([row[body_table.SIZE] for row in item.bodies])
-        if len(drafts) >= LARGE_BATCH_DRAFTS or self._settlements or self._jobs:
+        if len(drafts) >= LARGE_BATCH_DRAFTS or self._settlements or self._jobs or self._continues_line(drafts):
             self._end_hold()
         delivered = _take_outcomes(self._delivered) if self._hold is None else []
+        if not self._delivered:
+            self._ended_lines.clear()
         return Batch(drafts, delivered, _take_outcomes(self._settlements))
 
     def note_committed(self, batch: Batch) -> None:
         """Notes how many messages arrive."""
         self._accepted_at.extend([self._loop.time()] * min(len(batch.drafts), BUSY_DRAFTS))
+
+    def note_followers(self) -> None:
+        """Notes that deliveries wait for earlier ones of their order keys."""
+        self._followers_until = self._loop.time() + FOLLOWERS_S
+        if self._ended_lines:
+            self._end_hold()
 
     def take_jobs(self) -> list[Job[Any]]:
         jobs, self._jobs = self._jobs, []

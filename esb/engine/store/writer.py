@@ -188,7 +188,12 @@ class Writer:
         return settled
 
     def _resolve_batch(self, batch: Batch, transaction: Transaction, settled: Sequence[SettlementResult]) -> None:
-        self.on_commit(transaction)
+        self._note_commit(transaction)
+        # The task that is woken first runs first. A delivery goes before the acknowledgement only where its outcome
+        # could share the commit of the sender's next message.
+        if self._queue.holds_outcomes:
+            for item in batch.drafts:
+                _resolve(item.future, item.outcome)
         for item in batch.drafts:
             self._resolve_draft(item)
         at = 0
@@ -196,6 +201,11 @@ class Writer:
             if not future.done():
                 future.set_result(settled[at] if is_single else settled[at : at + len(items)])
             at += len(items)
+
+    def _note_commit(self, transaction: Transaction) -> None:
+        if transaction.has_followers:
+            self._queue.note_followers()
+        self.on_commit(transaction)
 
     def _resolve_draft(self, item: Draft) -> None:
         self.on_stored(item)
@@ -378,7 +388,7 @@ class Writer:
         except Exception as error:
             _resolve(job.future, error)
         else:
-            self.on_commit(transaction)
+            self._note_commit(transaction)
             if not job.future.done():
                 job.future.set_result(made)
 

@@ -55,10 +55,31 @@ async def test_an_outcome_is_committed_when_its_time_is_over(tmp_path, monkeypat
         assert (await store.settle(Settlement(delivery=row, state="delivered"))).state == "done"
 
 
+async def ordered(store, key):
+    return (await accept(store, delivery("a", order_key=key))).deliveries
+
+
 @pytest.mark.usefixtures("long_hold")
-async def test_the_outcome_of_an_ordered_delivery_does_not_wait_with_the_others(tmp_path):
+async def test_the_outcome_of_an_ordered_delivery_waits_until_the_next_of_its_key_arrives(tmp_path):
     async with opened(tmp_path) as store:
-        outcome, _ = await held_outcome(store)
-        [row] = (await accept(store, delivery("a", order_key="k"))).deliveries
-        assert (await store.settle(Settlement(delivery=row, state="delivered"))).state == "done"
-        assert outcome.done()
+        await held_outcome(store)
+        [first] = await ordered(store, "k")
+        outcome = store.settle(Settlement(delivery=first, state="delivered"))
+        await ordered(store, "other")
+        assert not outcome.done()
+        assert len(await ordered(store, "k")) == 1
+        assert outcome.result().state == "done"
+        await check_books(store)
+
+
+@pytest.mark.usefixtures("long_hold")
+@pytest.mark.parametrize("is_stored_first", [True, False])
+async def test_the_outcome_of_an_ordered_delivery_does_not_wait_while_another_waits_for_it(tmp_path, is_stored_first):
+    async with opened(tmp_path) as store:
+        await held_outcome(store)
+        [first] = await ordered(store, "k")
+        follower = asyncio.ensure_future(ordered(store, "k"))
+        await (follower if is_stored_first else asyncio.sleep(0))
+        result = await store.settle(Settlement(delivery=first, state="delivered"))
+        assert len([*result.promoted, *await follower]) == 1
+        await check_books(store)

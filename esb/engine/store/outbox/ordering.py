@@ -188,6 +188,7 @@ def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, Stor
     (found,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
     if not (heads := _decode_heads(found)):
         return {}
+    transaction.has_followers = True
     transaction.db.execute(_WAKE, (transaction.now, msgspec.json.encode(list(heads))))
     return {heads[head.row]: head for head in transaction.read_deliveries(heads)}
 

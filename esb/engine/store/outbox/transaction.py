@@ -39,6 +39,7 @@ _ID, _UID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.places("id", "uid", "made", "ro
 _ACCEPTED_AT, _TRACE = MESSAGE_CELLS.places("accepted_at", "trace")
 _DELIVERY_ID, _OF_MESSAGE, _TARGET = DELIVERY_CELLS.places("id", "message", "target")
 _DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.places("state", "size", "since")
+_DUE, _LINE = DELIVERY_CELLS.places("due", "line")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
@@ -63,6 +64,7 @@ class Transaction:
         "delayed_targets",
         "entries",
         "erased_deliveries",
+        "has_followers",
         "has_new_events",
         "has_new_responses",
         "last_rows",
@@ -112,6 +114,8 @@ class Transaction:
         """Messages whose request has an answer now."""
         self.sender_replies: list[tuple[str, bytes]] = []
         """Replies for senders, by message uid."""
+        self.has_followers = False
+        """Whether a delivery waits for an earlier one of its order key, or has waited until now."""
         self.has_new_events = False
         """Whether events were published."""
         self.has_new_responses = False
@@ -165,6 +169,8 @@ class Transaction:
         sizes: defaultdict[tuple[str, str, int], list[int]] = defaultdict(list)
         for row in deliveries:
             sizes[row[_TARGET], row[_DELIVERY_STATE], hours[row[_OF_MESSAGE]]].append(row[_SIZE])
+            if row[_LINE] is not None and row[_DUE] is None:
+                self.has_followers = True
             if row[_SINCE] is not None and row[_DELIVERY_STATE] in WAITING_STATES:
                 self.delayed_targets.add(row[_TARGET])
         for (target, state, hour), alike in sizes.items():
