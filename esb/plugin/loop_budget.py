@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import gc
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Sequence
 from types import FrameType
 from typing import Final
 
 BUDGET_S = 0.01
 """A call is over its budget when it has computed this long after a check has first seen it."""
 
-_UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading"})
-"""An exception in their code could leave half a module or a held lock, or lose a line of the log."""
+_UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading", "weakref", "_weakrefset"})
+"""An exception in their code could leave half a module, a held lock or a dead reference, or lose a line of the log."""
 
 
 class GivenUp(BaseException):
     """Ends a call that is over its budget. It is no Exception, so that no step takes it for a fault of its message."""
 
 
-def can_give_up(frames: Iterable[FrameType], plugin_packages: Collection[str]) -> bool:
+def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -> bool:
     """Whether an exception may end the code of these frames. A plugin may be filling a cache, for example, and would go
-    on with half of it."""
+    on with half of it. A finalizer or a callback of the garbage collector is no part of the call."""
+    callbacks = [getattr(callback, "__code__", None) for callback in gc.callbacks]
+    if any(frame.f_code.co_name == "__del__" or frame.f_code in callbacks for frame in frames):
+        return False
     packages = {str(frame.f_globals.get("__name__")).partition(".")[0] for frame in frames}
     return packages.isdisjoint(_UNSTOPPABLE_PACKAGES) and packages.isdisjoint(plugin_packages)
 

@@ -199,3 +199,43 @@ async def test_a_batch_that_is_cancelled_between_two_stages_logs_no_fault_of_a_p
         batch.send(None)
         batch.close()
     assert [record.getMessage() for record in caplog.records if record.levelno >= logging.ERROR] == []
+
+
+# A shipped step, during which the garbage of a library is cleaned up slowly.
+CLEANING_APPLY = """
+import gc, time, weakref
+
+def clean(*_):
+    if not events:
+        events.append("begun")
+        end = time.thread_time() + seconds
+        while time.thread_time() < end:
+            pass
+        events.append("ended")
+
+class Finalized:
+    def __del__(self):
+        clean()
+
+def collect():
+    gc.callbacks.append(clean)
+    try:
+        gc.collect(0)
+    finally:
+        gc.callbacks.remove(clean)
+
+def apply(message):
+    eval(cause)
+    return (message,)
+"""
+
+
+@pytest.mark.parametrize("cause", ["Finalized()", "weakref.finalize(set(), clean)", "collect()"])
+async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
+    names: dict[str, Any] = {"events": [], "cause": cause, "seconds": 6 * BUDGET_S}
+    exec(CLEANING_APPLY, names)
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        bus.bus.planners.current("r").route.steps[2].step.apply = names["apply"]
+        await bus.send("r", body(1))
+        await bus.settled()
+        assert (delivered(bus), names["events"]) == ([1], ["begun", "ended"])
