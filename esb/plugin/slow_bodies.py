@@ -42,7 +42,7 @@ for _subject in ("esb.steps", "esb.routing"):
 
 
 class SlowBodies:
-    """Remembers that a route has slow bodies. Those of at least `from_bytes` are planned in threads, each in one of
+    """Remembers that a route has slow bodies. Bodies of at least `from_bytes` are planned in threads, each in one of
     the `turns`. Without `may_move` they all stay on the event loop."""
 
     def __init__(self) -> None:

@@ -1,5 +1,5 @@
-"""Counters and histograms for the events of every message. Those of prometheus_client take two locks and search their
-buckets one by one for each value, which costs a tenth of the time of a small message."""
+"""Counters and histograms for the events of every message. The classes of prometheus_client take two locks and search
+their buckets one by one for each value, which costs a tenth of the time of a small message."""
 
 from __future__ import annotations
 

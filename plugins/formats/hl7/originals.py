@@ -28,7 +28,7 @@ class Original:
         *,
         only_cr: bool = False,
     ) -> None:
-        self._kept = lines
+        self._given_lines = lines
         self.lacks_segments = lines is not None and bool(lines.built)
         self.charsets = charsets
         self._tree = tree
@@ -37,7 +37,11 @@ class Original:
 
     def annotate(self, tree: Any) -> Any:
         """The changed tree with the spellings of the texts that it has from this one."""
-        if self._kept is not None and self._kept.snapshot and SPELLING.encode() not in self._kept.snapshot:
+        if (
+            self._given_lines is not None
+            and self._given_lines.snapshot
+            and SPELLING.encode() not in self._given_lines.snapshot
+        ):
             return tree
         return self._spellings.annotate(tree) if any(self._spellings) else tree
 
@@ -70,8 +74,8 @@ class Original:
         return own._replace(lead=here.lead if at < len(self._messages) else b"", ends=[*own.ends[:-1], here.ends[-1]])
 
     def _read_lines(self) -> list[Lines]:
-        if self._kept is not None:
-            return [self._kept]
+        if self._given_lines is not None:
+            return [self._given_lines]
         return original_lines(blocks_of(self._body, only_cr=self._only_cr), self.charsets or Charsets())
 
     @cached_property

@@ -119,7 +119,7 @@ class Writer:
 
 
 def _copied_lines(old: Lines, indexes: range) -> Iterable[str]:
-    """The lines without the end of the last one. Those of a large message are not held at once."""
+    """The lines without the end of the last one. A large message's lines are not held at once."""
     lines = zip(["", *old.ends[indexes.start : indexes[-1]]], map(old.texts.__getitem__, indexes), strict=True)
     return ["".join(chain.from_iterable(lines))] if old.snapshot else chain.from_iterable(lines)
 
