@@ -140,7 +140,7 @@ FULL_STORE = replace(FROM_QUEUE, name="from_queue_full", about="the same with a 
 FROM_MLLP = Job(
     "from_mllp", "MLLP to MLLP: HL7 acknowledged when it is kept, two fields changed, in order by patient",
     "mllp", tuple(f"kept-{lane}" for lane in range(SENDERS)), update, lambda number: "sink", update_for_lab,
-    read_hl7, patient, count=6000, warm=8000, senders=SENDERS,
+    read_hl7, patient, count=4000, warm=8000, senders=SENDERS,
 )  # fmt: skip
 JOBS = {
     job.name: job
@@ -162,7 +162,7 @@ JOBS = {
         FROM_MLLP,
         replace(
             FROM_MLLP, name="from_mllp_one", about="the same from one connection", like="from_mllp", senders=1,
-            count=4000, warm=6000,
+            count=2500, warm=6000,
         ),
     )
 }  # fmt: skip

@@ -89,6 +89,10 @@ def count_rows(db: sqlite3.Connection) -> dict[str, int]:
     tables = [name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
     rows = {name: name for name in tables} | {"action": "action WHERE what <> 'retention'"}
     rows["retention"] = "action WHERE what = 'retention'"
+    # Entries move between these two tables by chance, and a deletion is first noted in the small one.
+    entries = "SELECT prefix, message FROM"
+    rows["hashed_uid"] = f"({entries} hashed_uid UNION {entries} recent_uid EXCEPT {entries} recent_uid WHERE is_gone)"
+    del rows["recent_uid"]
     return {name: db.execute(f"SELECT count(*) FROM {source}").fetchone()[0] for name, source in rows.items()}
 
 

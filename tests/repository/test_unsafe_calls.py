@@ -17,12 +17,13 @@ ALLOWED = {
     ("esb/expressions/program.py", "compile"),
     ("esb/plugin/local_files.py", "exec"),
     ("esb/plugin/local_files.py", "compile"),
+    ("plugins/formats/xml/patch.py", "marshal"),
     ("plugins/formats/yaml/reader.py", "yaml"),
     ("plugins/formats/yaml/writer.py", "yaml"),
 }
 """The one generator of code: from a parsed and checked expression or field list, never from a message. The
 importer of plugins runs the bytes whose owner and hash it has checked. Of YAML's
-library only events are used, which build nothing."""
+library only events are used, which build nothing. The XML writer only compares the bytes of `marshal.dumps`."""
 
 
 def dangers(path: Path) -> set[str]:
