@@ -152,13 +152,13 @@ class ClientConnection(asyncio.Protocol):
             else:
                 await self._stream(head, body, future)
             return await future
+        except BaseException:  # also a cancellation just after the response: nobody would release the connection
+            self.abort()
+            if not future.cancel() and not future.cancelled():
+                future.exception()  # asyncio would log an error that nobody has read
+            raise
         finally:
             self._response = None
-            if not future.done() or future.cancelled():
-                self.abort()
-                future.cancel()
-            elif future.exception() is not None:
-                self.abort()
 
     async def _stream(self, head: bytes, body: AsyncIterator[bytes], future: asyncio.Future[Response]) -> None:
         """Writes the body in chunks, with flow control. Stops when a response arrives early."""
