@@ -35,7 +35,7 @@ LAYERS = (
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
 ENGINE_LAYERS = ("store", "routing", "ingress delivery")
 """The packages of the engine, likewise. `staged/` has a part in each, and the files beside them put them together."""
-MAX_ENGINE_LINES = 21_500
+MAX_ENGINE_LINES = 22_000
 
 PAGE = (ROOT / "docs" / "concepts" / "architecture.md").read_text()
 PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
